@@ -14,7 +14,7 @@ import {
   type StoredEntry,
 } from '../partition/entries.ts'
 import type { OrderLog } from '../partition/order-log.ts'
-import type { Base } from '../partition/state.ts'
+import type { Base } from '../partition/snapshot.ts'
 import { BaseWriter } from './base-writer.ts'
 import { keysFitting, KeyTable } from './key-table.ts'
 import { headIn, type PlacedRecord, placedRecords } from './places.ts'

@@ -7,7 +7,7 @@ import type { Routes } from '../../protocol/kafka/topics.ts'
 import { byKey } from '../../protocol/key-range.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import { outOfDate } from '../env.ts'
-import type { OrderLog } from '../partition/order-log.ts'
+import type { BatchLog } from '../partition/order-log.ts'
 import { divide, indexOf, keylessIn, type Part } from './parts.ts'
 
 const CALLS_AT_ONCE = 256
@@ -39,13 +39,13 @@ interface Step {
 export class Router {
   /** The open segments as far as it knows them, sorted by key. */
   segments: readonly Target[] = []
-  readonly #log: OrderLog
+  readonly #log: BatchLog
   /** The segments that were open in the epoch `since`, and all later ones. */
   #routes: (Routes & { readonly since: number }) | undefined
   /** The last result of `#stepsFrom`. */
   #plan: { readonly routes: Routes; readonly epoch: number; readonly steps: readonly Step[] } | undefined
 
-  constructor(log: OrderLog) {
+  constructor(log: BatchLog) {
     this.#log = log
   }
 

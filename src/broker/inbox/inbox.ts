@@ -18,11 +18,12 @@ import { acceptedLoss } from '../loss/holes.ts'
 import { ENTRY_HEADER_BYTES, Kind, readLocal } from '../partition/entries.ts'
 import type { Follower } from '../partition/follower.ts'
 import type { Reserve } from '../partition/memory.ts'
-import { OrderLog } from '../partition/order-log.ts'
-import { hasLaterBatch, PRODUCERS_PER_ENTRY } from '../partition/state.ts'
+import type { OrderLog } from '../partition/order-log.ts'
+import { hasLaterBatch, PRODUCERS_PER_ENTRY } from '../partition/log-state.ts'
 import { type NumberedPart, Router, SealedError } from './delivery.ts'
 import { decodeInboxEntry, encodeInboxEntry, type InboxEntry } from './entries.ts'
 import type { Kept } from './kept.ts'
+import { InboxLog } from './log.ts'
 import { convert, type Converted, type Destination } from './parts.ts'
 import { deliveryBytesMax } from './shared-deliveries.ts'
 
@@ -56,7 +57,7 @@ interface Owner {
 }
 
 export class Inbox {
-  readonly log: OrderLog
+  readonly log: InboxLog
   /** Whether the stream was sealed before it had all batches. */
   isCutOff = false
   readonly #owner: Owner
@@ -81,7 +82,7 @@ export class Inbox {
 
   /** Undefined if the partition has none. With `creates`, it gets one. */
   static async load(owner: Owner, { creates }: { readonly creates: boolean }): Promise<Inbox | undefined> {
-    const { env, memory, topic, index, container, entries } = owner.log
+    const { container, entries } = owner.log
     const name = owner.log.nameOf('inbox')
     // A deletion removes the order log first.
     if (owner.log.isOver) throw owner.log.signal.reason
@@ -92,12 +93,12 @@ export class Inbox {
         .map(([id, value]) => ({ id, value }))
       container.submit({ kind: 'create', name, type: 'stream', attributes })
     }
-    const inbox = new Inbox(owner, await OrderLog.load(env, memory, topic, index, 'inbox'))
+    const inbox = new Inbox(owner, await InboxLog.load(owner.log))
     await inbox.#replay()
     return inbox
   }
 
-  private constructor(owner: Owner, log: OrderLog) {
+  private constructor(owner: Owner, log: InboxLog) {
     const { segment } = log.entries
     this.log = log
     this.#owner = owner

@@ -10,8 +10,10 @@ import type { Container } from '../../segment-store/container/container.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import type { BrokerEnv } from '../env.ts'
 import { batchBytesOf, type EntryLog, firstEntry, Kind, type StoredEntry } from '../partition/entries.ts'
+import type { LogState } from '../partition/log-state.ts'
+import { type Base, decodeSnapshot } from '../partition/snapshot.ts'
 import type { Source } from '../partition/source.ts'
-import { type Base, PartitionState, partsOfSnapshot } from '../partition/state.ts'
+import type { PartitionState } from '../partition/state.ts'
 
 /** The search for an earlier snapshot goes back this far at a time. */
 const WINDOW_BYTES = 8 * 1024 * 1024
@@ -27,57 +29,57 @@ interface DamagedLog {
   readonly source: Source
   readonly isCopy: boolean
   readonly isTopic: boolean
-  readonly isInbox: boolean
   readonly snapshotAt: number | undefined
   findBase(slot: 0 | 1): EntryLog | undefined
 }
 
-/** It writes nothing, so a crash only repeats it. */
-export class Recovery {
-  readonly state: PartitionState
+/** Replays what is readable, which is all that an inbox needs. It writes nothing, so a crash only repeats it. */
+export class Recovery<State extends LogState> {
+  readonly state: State
   /** Where the entries end that `state` has. */
   position: number
   /** Whether it has ended a transaction that may still be open at its coordinator. */
   hasAborted = false
-  readonly #log: DamagedLog
   /** The state knows all that has happened before this offset. */
-  #knownTo = Infinity
-  /** The records whose events the lost entries may have named. That includes those that were held. */
-  #lostOffsets = 0
-  /** When the last lost entry was written, at the latest. */
-  #lostMs = 0
-  /** The segments whose cursor an entry after the last hole has set. */
-  readonly #placed = new Set<bigint>()
-  /** Held batches before this offset may have been copied in a hole. */
-  #maybeCopiedTo = 0
-  /** Whether the stream has events that no readable entry names. */
-  #hasUnknownEvents = false
+  protected knownTo: number = Infinity
+  readonly #log: Pick<DamagedLog, 'entries' | 'snapshotAt'>
 
-  constructor(log: DamagedLog) {
+  /** `state` is empty. */
+  constructor(log: Pick<DamagedLog, 'entries' | 'snapshotAt'>, state: State) {
     this.#log = log
-    this.state = new PartitionState(log)
+    this.state = state
     this.position = log.entries.segment.startOffset
   }
 
   async run(): Promise<void> {
     const { state } = this
-    const { entries, isCopy, snapshotAt = -1 } = this.#log
+    const { entries } = this.#log
     const [first] = await entries.read(this.position, 0)
     const snapshot = await this.#lastSnapshot()
     for (const { body } of snapshot) state.restore(body)
     if (snapshot.length > 0) this.position = snapshot.at(-1)!.end
-    else if (this.position > 0) [state.end, this.#knownTo] = [first!.offset, 0]
+    else if (this.position > 0) [state.end, this.knownTo] = [first!.offset, 0]
     for await (const page of entries.pages(this.position))
       for (const entry of page) {
-        if (entry.kind === Kind.lost) await this.#skip(entry)
-        else this.#apply(entry)
+        if (entry.kind === Kind.lost) this.skip(entry, await this.#inDoubtAfter(entry))
+        else this.apply(entry)
         this.position = entry.end
       }
-    if (this.#log.isInbox) return
-    if ((snapshot[0]?.position ?? -1) < snapshotAt) await this.#findStart(first!)
-    if (!isCopy) await this.#moveCursors()
-    const copiedTo = Math.max(state.copiedTo, first!.offset, this.#hasUnknownEvents ? this.#maybeCopiedTo : 0)
-    state.copiedTo = copiedTo >= state.heldTo ? state.end : copiedTo
+    await this.complete?.(first!, snapshot[0]?.position ?? -1)
+  }
+
+  /** Finds what the entries do not tell. `first` is the log's first entry, and the replay has begun at the snapshot at `restoredAt`. */
+  protected complete?(first: StoredEntry, restoredAt: number): Promise<void>
+
+  protected skip(hole: StoredEntry, inDoubt: ReadonlySet<number>): void {
+    this.knownTo = Math.min(this.knownTo, this.state.end)
+    this.state.skip(hole, inDoubt)
+  }
+
+  protected apply(entry: StoredEntry): void {
+    // These are written only while nothing is held.
+    if (entry.kind === Kind.whole) this.state.copiedTo = this.state.end
+    this.state.apply(entry)
   }
 
   /** The parts of the last complete snapshot, if one is readable. */
@@ -89,7 +91,7 @@ export class Recovery {
       await firstEntry(entries, from, (entry) => {
         if (entry.kind !== Kind.snapshot || entry.part !== parts.length) parts = []
         if (entry.kind === Kind.snapshot && entry.part === parts.length) parts.push(entry)
-        if (parts.length > 0 && parts.length === partsOfSnapshot(parts[0]!.body))
+        if (parts.length > 0 && parts.length === decodeSnapshot(parts[0]!.body).parts)
           [complete, parts] = [parts, []]
         return entry.end >= to && parts.length === 0
       })
@@ -101,7 +103,7 @@ export class Recovery {
   }
 
   /** A transaction outlasts the hole only if its producer's next batch or marker is still part of it. */
-  async #skip(hole: StoredEntry): Promise<void> {
+  async #inDoubtAfter(hole: StoredEntry): Promise<Set<number>> {
     const { state } = this
     const count = hole.offset + hole.count - state.end
     const inDoubt = new Set(count > 0 ? state.open.keys() : [])
@@ -116,26 +118,55 @@ export class Recovery {
       return unseen.size === 0
     })
     this.hasAborted ||= unseen.size > 0
-    this.#knownTo = Math.min(this.#knownTo, state.end)
-    this.#lostOffsets += count + state.end - state.copiedTo
-    state.skip(hole, inDoubt)
+    return inDoubt
+  }
+}
+
+export class PartitionRecovery extends Recovery<PartitionState> {
+  readonly #log: DamagedLog
+  /** The records whose events the lost entries may have named. That includes those that were held. */
+  #lostOffsets = 0
+  /** When the last lost entry was written, at the latest. */
+  #lostMs = 0
+  /** The segments whose cursor an entry after the last hole has set. */
+  readonly #placed = new Set<bigint>()
+  /** Held batches before this offset may have been copied in a hole. */
+  #maybeCopiedTo = 0
+  /** Whether the stream has events that no readable entry names. */
+  #hasUnknownEvents = false
+
+  constructor(log: DamagedLog, state: PartitionState) {
+    super(log, state)
+    this.#log = log
+  }
+
+  protected override async complete(first: StoredEntry, restoredAt: number): Promise<void> {
+    const { state } = this
+    const { isCopy, snapshotAt = -1 } = this.#log
+    if (restoredAt < snapshotAt) await this.#findStart(first)
+    if (!isCopy) await this.#moveCursors()
+    const copiedTo = Math.max(state.copiedTo, first.offset, this.#hasUnknownEvents ? this.#maybeCopiedTo : 0)
+    state.copiedTo = copiedTo >= state.heldTo ? state.end : copiedTo
+  }
+
+  protected override skip(hole: StoredEntry, inDoubt: ReadonlySet<number>): void {
+    const { state } = this
+    this.#lostOffsets += hole.offset + hole.count - state.copiedTo
+    super.skip(hole, inDoubt)
     this.#lostMs = hole.atMs
     this.#maybeCopiedTo = state.stable
     this.#placed.clear()
   }
 
-  #apply(entry: StoredEntry): void {
-    const { state } = this
+  protected override apply(entry: StoredEntry): void {
     const { kind, segment, from, length } = entry
     if (kind === Kind.carried || kind === Kind.inherited) this.#assumeSwitch()
-    // These are written only while nothing is held.
-    if (kind === Kind.whole) state.copiedTo = state.end
     if (kind === Kind.copied) [this.#maybeCopiedTo, this.#hasUnknownEvents] = [0, false]
-    if (length > 0 && !this.#log.isInbox) {
+    if (length > 0) {
       this.#advance(segment, from)
       this.#placed.add(segment)
     }
-    state.apply(entry)
+    super.apply(entry)
   }
 
   #advance(segment: bigint, to: number): void {
@@ -148,7 +179,7 @@ export class Recovery {
     const { state } = this
     const epoch = this.#log.topic.continues?.epoch ?? 0
     if (state.switched?.epoch !== epoch)
-      state.switched = { epoch, offset: Math.min(this.#knownTo, state.end), carriedTo: 0 }
+      state.switched = { epoch, offset: Math.min(this.knownTo, state.end), carriedTo: 0 }
   }
 
   /** Only the lost snapshot has recorded what the cleaner had done. */

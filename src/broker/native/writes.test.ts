@@ -19,7 +19,7 @@ import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { WRITER_ID } from '../../test-support/stores/segments.ts'
-import { COMMITTER } from '../partition/state.ts'
+import { COMMITTER } from '../partition/log-state.ts'
 import { TopicPartition } from '../partition/topic-partition.ts'
 
 const COMMITTED = { isCommitted: true }

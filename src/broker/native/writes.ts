@@ -22,7 +22,7 @@ import type { Follower } from '../partition/follower.ts'
 import type { KeyOrder } from '../partition/key-order.ts'
 import type { Reserve } from '../partition/memory.ts'
 import type { OrderLog } from '../partition/order-log.ts'
-import { COMMITTER } from '../partition/state.ts'
+import { COMMITTER } from '../partition/log-state.ts'
 import type { TopicTraffic } from '../traffic.ts'
 import { firstInvalid } from './check.ts'
 

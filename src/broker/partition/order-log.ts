@@ -1,4 +1,5 @@
-/** A partition's order log, which assigns its offsets, with the state that follows from it. */
+/** A partition's order log, which assigns its offsets, and what it has in common with an inbox. */
+import { assert } from '../../base/assert.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import type { Task } from '../../base/concurrency/tasks.ts'
 import { GAP_OFFSETS, type Marks, NO_MARKS } from '../../protocol/era.ts'
@@ -17,9 +18,11 @@ import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import { Changes, type BrokerEnv, unknownTopic, isGone, isMoving, untilDurable } from '../env.ts'
-import { Recovery } from '../loss/recovery.ts'
+import { PartitionRecovery, type Recovery } from '../loss/recovery.ts'
 import { RecentBatches } from '../native/recent-batches.ts'
 import {
+  type Entry,
+  type Place,
   EntryLog,
   hasPlace,
   Kind,
@@ -29,48 +32,37 @@ import {
   untilLocalByte,
 } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
+import type { LogState } from './log-state.ts'
 import type { BatchMemory } from './memory.ts'
 import { Source } from './source.ts'
-import { type Base, PartitionState } from './state.ts'
+import type { Base } from './snapshot.ts'
+import { PartitionState } from './state.ts'
 
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
 /** The time between snapshots for mirrors. `max` applies while a snapshot would be large beside the new entries. */
 const MIRROR_SNAPSHOT_MS = { min: 60_000, max: 3_600_000 }
-/** The heap that a producer's state takes, and an aborted transaction. */
-const PRODUCER_BYTES = 600
-const ABORTED_BYTES = 100
 
-export class OrderLog {
+/** A segment of entries, with the state that follows from them. */
+export abstract class BatchLog<State extends LogState = LogState> {
   readonly env: BrokerEnv
   readonly memory: BatchMemory
   readonly index: number
-  /** See inbox/inbox.ts. */
-  readonly isInbox: boolean
   readonly range: PartitionRange
   readonly container: Container
   readonly entries: EntryLog
   readonly source: Source
-  readonly state: PartitionState
-  readonly recent: RecentBatches = new RecentBatches()
-  /** What consumers may see: the high watermark and the last stable offset. */
-  readonly visible: { end: number; stable: number } = { end: 0, stable: 0 }
-  /** Notified when `visible` changes, and when the log is closed. */
+  readonly state: State
+  /** Notified when consumers may see more, and when the log is closed. */
   readonly changes: Changes = new Changes()
   /** Aborts with the error that requests then get. */
   readonly signal: AbortSignal
   topic: Topic
   limits: Limits
-  /** Undefined until the first compaction. */
-  base: EntryLog | undefined
   /** Whether it is a mirror's copy. The controller then writes it, and this only reads it. */
   readonly isCopy: boolean
-  /** Applies the entries that the controller has copied. */
-  readonly replay: CoalescedRuns<void> = new CoalescedRuns(() => this.#replay())
   /** Where the entries end that `state` has. */
   position = 0
-  /** The last cuts that mirrors have taken. A mirror that keeps up has the entries before the older one. */
-  cuts: { readonly position: number; readonly atMs: number }[] = []
   /** Whether loading it has ended a transaction whose marker may be lost. */
   hasAborted = false
   readonly #closing = new AbortController()
@@ -80,83 +72,19 @@ export class OrderLog {
   #chargedBytes = 0
 
   /** The log must exist in a container of this node. */
-  static async load(
-    env: BrokerEnv,
-    memory: BatchMemory,
-    topic: Topic,
-    index: number,
-    which: 'log' | 'inbox' = 'log',
-  ): Promise<OrderLog> {
-    const log = new OrderLog(env, memory, topic, index, which)
-    const { state, entries } = log
-    await log.durable()
-    const { startOffset, length, marks } = entries.segment
-    const { snapshotAt = -1 } = log
-    // A mirror that has skipped what its source had truncated lacks a snapshot until it has caught up.
-    const hasSnapshot = snapshotAt >= startOffset
-    if (log.isCopy && !topic.hasStopped && !hasSnapshot && startOffset > 0) throw beingCopied(log.name)
-    const from = Math.max(snapshotAt, startOffset)
-    let part = hasSnapshot ? 0 : -1
-    log.position = from
-    if (!hasSnapshot && startOffset > 0) {
-      state.copiedTo =
-        answerOfIndex(entries.segment, { about: 'offset', value: startOffset }, log.container.time) ?? 0
-      state.end = state.copiedTo
-      state.start = state.end
-    }
-    let recovery: Recovery | undefined
-    replaying: for await (const page of entries.pages(from))
-      for (const entry of page) {
-        if (entry.kind === Kind.lost) {
-          recovery = new Recovery(log)
-          break replaying
-        }
-        // A later snapshot was not complete when the log was last written.
-        part = entry.kind === Kind.snapshot && entry.part === part ? part + 1 : -1
-        if (part > 0) state.restore(entry.body)
-        else state.apply(entry)
-        // A mirror gets a snapshot's entries before the attribute that names it.
-        if (log.isCopy && part < 0 && entry.kind === Kind.snapshot && entry.part === 0)
-          log.#followCleaner(entry.body)
-        log.position = entry.end
-        if (part > 0) log.#lastSnapshot.end = entry.end
-      }
-    log.#snapshotDueAt = from + SNAPSHOT_EVERY_BYTES
-    if (recovery !== undefined) await log.#recover(recovery)
-    log.chargeProducers()
-    if (log.isInbox) return log
-    if (log.isCopy || topic.term !== undefined) await log.#fitToCopy()
-    else log.base = state.base && log.openBase(state.base.slot)
-    if (log.isCopy) void log.#followCopy()
-    else if ((topic.term ?? 0) > state.promoted.term) {
-      const count = (topic.forcedTerm ?? 0) > state.promoted.term ? GAP_OFFSETS : 0
-      log.append({ kind: Kind.promoted, term: topic.term!, count })
-      await log.durable()
-    } else if (log.isBeforeRollback(length, marks)) {
-      // A consumer that has read lost records would skip the new ones at their offsets.
-      log.inOneFrame(() => {
-        for (let left = env.store.lostHistories; left > 0; left--)
-          log.append({ kind: Kind.promoted, term: 0, count: env.store.offsetGap })
-      })
-      await log.durable()
-    }
-    Object.assign(log.visible, { end: state.end, stable: state.stable })
-    return log
-  }
-
-  private constructor(
+  protected constructor(
     env: BrokerEnv,
     memory: BatchMemory,
     topic: Topic,
     index: number,
     which: 'log' | 'inbox',
+    state: State,
   ) {
-    this.isInbox = which === 'inbox'
     this.env = env
     this.memory = memory
     this.topic = topic
     this.index = index
-    this.state = new PartitionState(this)
+    this.state = state
     this.#lastSnapshot = { end: 0, atMs: env.host.clock.monotonicMs() }
     this.range = topic.partitions[index]!
     this.limits = limitsOf(topic)
@@ -165,7 +93,7 @@ export class OrderLog {
     const name = this.nameOf(which)
     this.container = env.store.containerOf(name)
     const segment = this.container.find(name)
-    if (segment === undefined) throw this.#failure()
+    if (segment === undefined) throw this.failure()
     this.entries = new EntryLog(this.container, segment, memory)
     this.isCopy = readOnlySourceOf(segment) !== undefined
   }
@@ -202,10 +130,8 @@ export class OrderLog {
   /** Whether the log is closed. It closes here if it was deleted, its container has failed, or the source has changed. */
   get isOver(): boolean {
     const { segment } = this.entries
-    if (this.container.failure !== undefined || segment.deleted) this.close(this.#failure())
-    const isCurrent = this.isCopy
-      ? segment.startOffset <= this.position && this.base?.segment.deleted !== true
-      : segment.length === this.position
+    if (this.container.failure !== undefined || segment.deleted) this.close(this.failure())
+    const isCurrent = this.isCopy ? this.isCurrentCopy() : segment.length === this.position
     if (!isCurrent || this.isCopy !== (readOnlySourceOf(segment) !== undefined))
       this.close(beingCopied(this.name))
     return this.signal.aborted
@@ -213,34 +139,6 @@ export class OrderLog {
 
   nameOf(which: PartitionPart): string {
     return partitionSegmentName(this.topic, this.range.home, which)
-  }
-
-  findBase(slot: 0 | 1): EntryLog | undefined {
-    const segment = this.container.find(this.nameOf(`base${slot}`))
-    return segment && new EntryLog(this.container, segment, this.memory)
-  }
-
-  openBase(slot: 0 | 1): EntryLog {
-    const base = this.findBase(slot)
-    if (base === undefined) throw this.#failure()
-    return base
-  }
-
-  /** Whether the store has been restored or rolled back since a segment reached this offset. */
-  isBeforeRollback(offset: number, marks: Marks = NO_MARKS): boolean {
-    const { store, isRescue } = this.env
-    // `stream restore` skips offsets itself, in the store that gets the stream.
-    return store.mayHaveLostWrites && isRescue !== true && !isOfLine(marks, offset, store.era)
-  }
-
-  /** How many offsets are in the range, without the skipped ones. Across those, it counts up to a billion. */
-  countBetween(from: number, to: number): number {
-    const { promoted, gaps } = this.state
-    const mayHaveGaps =
-      (this.topic.forcedTerm !== undefined && from <= promoted.offset) || from <= (gaps.at(-1)?.[0] ?? -1)
-    if (!mayHaveGaps) return Math.max(0, to - from)
-    // An old snapshot may not list the gap of a forced promotion.
-    return (Math.max(0, to - from) - this.state.skippedBetween(from, to)) % GAP_OFFSETS
   }
 
   setTopic(topic: Topic, limits: Limits = limitsOf(topic)): void {
@@ -259,7 +157,7 @@ export class OrderLog {
   append(added: NewEntry, events?: AppendRequest): number {
     const { state, entries, container } = this
     if (this.isOver) throw this.signal.reason
-    const tail = this.isTopic && hasPlace(added) ? state.tail : undefined
+    const tail = this.placeFor?.(added)
     const entry = nextEntry(state, added, {
       atMs: added.atMs ?? container.time.now(),
       segment: added.segment ?? tail?.segment,
@@ -269,12 +167,8 @@ export class OrderLog {
     const request = entries.requestFor(entry)
     this.#requireAccepted(container.submitTogether(events === undefined ? [request] : [events, request]))
     this.position = entries.segment.length
-    if (this.recent.isWanted && events !== undefined && entry.kind === Kind.whole) {
-      const [home, end] = [events.segment, this.position]
-      this.recent.add({ home, from: entry.from, to: home.length, position: end - entry.body.length, end })
-    }
     state.apply(entry)
-    if (entry.count > 0 && !this.isInbox) this.#showWhenDurable()
+    this.onAppended?.(entry, events)
     this.chargeProducers()
     if (entries.segment.length >= this.#snapshotDueAt && entry.kind !== Kind.snapshot) this.snapshot()
     return entry.offset
@@ -323,8 +217,7 @@ export class OrderLog {
   }
 
   chargeProducers(): void {
-    const { producers, aborted } = this.state
-    const bytes = this.signal.aborted ? 0 : producers.size * PRODUCER_BYTES + aborted.length * ABORTED_BYTES
+    const bytes = this.signal.aborted ? 0 : this.state.heapBytes
     if (bytes !== this.#chargedBytes)
       this.env.store.stateMemory.add(this.entries.segment.name, bytes - this.#chargedBytes)
     this.#chargedBytes = bytes
@@ -360,8 +253,64 @@ export class OrderLog {
     this.changes.notify()
   }
 
+  /** Loads the last snapshot, and applies the entries after it. Resolves with how it has found the segment. */
+  protected async restore(
+    newRecovery: () => Recovery<State>,
+  ): Promise<{ length: number; marks: Marks | undefined }> {
+    const { state, entries } = this
+    await this.durable()
+    const { startOffset, length, marks } = entries.segment
+    const { snapshotAt = -1 } = this
+    // A mirror that has skipped what its source had truncated lacks a snapshot until it has caught up.
+    const hasSnapshot = snapshotAt >= startOffset
+    if (this.isCopy && !this.topic.hasStopped && !hasSnapshot && startOffset > 0) throw beingCopied(this.name)
+    const from = Math.max(snapshotAt, startOffset)
+    let part = hasSnapshot ? 0 : -1
+    this.position = from
+    if (!hasSnapshot && startOffset > 0) {
+      state.copiedTo =
+        answerOfIndex(entries.segment, { about: 'offset', value: startOffset }, this.container.time) ?? 0
+      state.end = state.copiedTo
+      state.start = state.end
+    }
+    let recovery: Recovery<State> | undefined
+    replaying: for await (const page of entries.pages(from))
+      for (const entry of page) {
+        if (entry.kind === Kind.lost) {
+          recovery = newRecovery()
+          break replaying
+        }
+        // A later snapshot was not complete when the log was last written.
+        part = entry.kind === Kind.snapshot && entry.part === part ? part + 1 : -1
+        if (part > 0) state.restore(entry.body)
+        else state.apply(entry)
+        // A mirror gets a snapshot's entries before the attribute that names it.
+        if (this.isCopy && part < 0 && entry.kind === Kind.snapshot && entry.part === 0)
+          this.followCleaner?.(entry.body)
+        this.position = entry.end
+        if (part > 0) this.#lastSnapshot.end = entry.end
+      }
+    this.#snapshotDueAt = from + SNAPSHOT_EVERY_BYTES
+    if (recovery !== undefined) await this.#recover(recovery)
+    this.chargeProducers()
+    return { length, marks }
+  }
+
+  /** Whether a mirror still has all that the state rests on. */
+  protected isCurrentCopy(): boolean {
+    return this.entries.segment.startOffset <= this.position
+  }
+
+  /** The place of a new entry that names none. */
+  protected placeFor?(added: NewEntry): Place | undefined
+
+  protected onAppended?(entry: Entry, events: AppendRequest | undefined): void
+
+  /** Gets the first part of each snapshot that a mirror passes. */
+  protected followCleaner?(part: Buffer): void
+
   /** The snapshot makes the result final before any client sees it. */
-  async #recover(recovery: Recovery): Promise<void> {
+  async #recover(recovery: Recovery<State>): Promise<void> {
     await recovery.run()
     Object.assign(this.state, recovery.state)
     this.position = recovery.position
@@ -369,6 +318,114 @@ export class OrderLog {
     this.hasAborted = recovery.hasAborted
     this.snapshot()
     await this.durable()
+  }
+
+  #requireAccepted(refusal: Refusal | undefined): void {
+    if (refusal === undefined) return
+    if (this.isOver) throw this.signal.reason
+    throw new KafkaError(
+      Code.KAFKA_STORAGE_ERROR,
+      `The store has refused an append to ${refusal.segment}: ${refusal.code}`,
+    )
+  }
+
+  protected failure(): KafkaError {
+    const { failure } = this.container
+    if (failure === undefined) return unknownTopic(this.name)
+    return new KafkaError(
+      failure.code === 'damaged' ? Code.KAFKA_STORAGE_ERROR : Code.NOT_LEADER_OR_FOLLOWER,
+      failure.message,
+    )
+  }
+}
+
+export class OrderLog extends BatchLog<PartitionState> {
+  readonly recent: RecentBatches = new RecentBatches()
+  /** What consumers may see: the high watermark and the last stable offset. */
+  readonly visible: { end: number; stable: number } = { end: 0, stable: 0 }
+  /** Undefined until the first compaction. */
+  base: EntryLog | undefined
+  /** Applies the entries that the controller has copied. */
+  readonly replay: CoalescedRuns<void> = new CoalescedRuns(() => this.#replay())
+  /** The last cuts that mirrors have taken. A mirror that keeps up has the entries before the older one. */
+  cuts: { readonly position: number; readonly atMs: number }[] = []
+
+  static async load(env: BrokerEnv, memory: BatchMemory, topic: Topic, index: number): Promise<OrderLog> {
+    const empty = (): PartitionState => new PartitionState({ isTopic: topic.kind === 'topic' })
+    const log = new OrderLog(env, memory, topic, index, 'log', empty())
+    const { state } = log
+    const { length, marks } = await log.restore(() => new PartitionRecovery(log, empty()))
+    if (log.isCopy || topic.term !== undefined) await log.#fitToCopy()
+    else log.base = state.base && log.openBase(state.base.slot)
+    if (log.isCopy) void log.#followCopy()
+    else if ((topic.term ?? 0) > state.promoted.term) {
+      const count = (topic.forcedTerm ?? 0) > state.promoted.term ? GAP_OFFSETS : 0
+      log.append({ kind: Kind.promoted, term: topic.term!, count })
+      await log.durable()
+    } else if (log.isBeforeRollback(length, marks)) {
+      // A consumer that has read lost records would skip the new ones at their offsets.
+      log.inOneFrame(() => {
+        for (let left = env.store.lostHistories; left > 0; left--)
+          log.append({ kind: Kind.promoted, term: 0, count: env.store.offsetGap })
+      })
+      await log.durable()
+    }
+    Object.assign(log.visible, { end: state.end, stable: state.stable })
+    return log
+  }
+
+  findBase(slot: 0 | 1): EntryLog | undefined {
+    const segment = this.container.find(this.nameOf(`base${slot}`))
+    return segment && new EntryLog(this.container, segment, this.memory)
+  }
+
+  openBase(slot: 0 | 1): EntryLog {
+    const base = this.findBase(slot)
+    if (base === undefined) throw this.failure()
+    return base
+  }
+
+  /** Whether the store has been restored or rolled back since a segment reached this offset. */
+  isBeforeRollback(offset: number, marks: Marks = NO_MARKS): boolean {
+    const { store, isRescue } = this.env
+    // `stream restore` skips offsets itself, in the store that gets the stream.
+    return store.mayHaveLostWrites && isRescue !== true && !isOfLine(marks, offset, store.era)
+  }
+
+  /** How many offsets are in the range, without the skipped ones. Across those, it counts up to a billion. */
+  countBetween(from: number, to: number): number {
+    const { promoted, gaps } = this.state
+    const mayHaveGaps =
+      (this.topic.forcedTerm !== undefined && from <= promoted.offset) || from <= (gaps.at(-1)?.[0] ?? -1)
+    if (!mayHaveGaps) return Math.max(0, to - from)
+    // An old snapshot may not list the gap of a forced promotion.
+    return (Math.max(0, to - from) - this.state.skippedBetween(from, to)) % GAP_OFFSETS
+  }
+
+  override append(added: NewEntry, events?: AppendRequest): number {
+    const { copiedTo, cursors } = this.state
+    // Not in `apply`, because a replay that begins after a truncation or a hole knows neither position.
+    if (added.kind === Kind.copied)
+      assert(added.copiedTo > copiedTo, 'Held batches are copied once, in their order')
+    if (added.kind === Kind.run)
+      assert(added.from! >= (cursors.get(added.segment!)?.at ?? 0), 'Events get offsets once, in their order')
+    return super.append(added, events)
+  }
+
+  protected override isCurrentCopy(): boolean {
+    return super.isCurrentCopy() && this.base?.segment.deleted !== true
+  }
+
+  protected override placeFor(added: NewEntry): Place | undefined {
+    return this.isTopic && hasPlace(added) ? this.state.tail : undefined
+  }
+
+  protected override onAppended(entry: Entry, events: AppendRequest | undefined): void {
+    if (this.recent.isWanted && events !== undefined && entry.kind === Kind.whole) {
+      const [home, end] = [events.segment, this.position]
+      this.recent.add({ home, from: entry.from, to: home.length, position: end - entry.body.length, end })
+    }
+    if (entry.count > 0) this.#showWhenDurable()
   }
 
   /** The source's snapshot knows neither this site's retention, nor whether its base has arrived. */
@@ -412,7 +469,7 @@ export class OrderLog {
         for (const entry of page) {
           if (entry.kind === Kind.lost) throw new TruncatedError(`${this.name} must be loaded again`)
           state.apply(entry)
-          if (entry.kind === Kind.snapshot && entry.part === 0) this.#followCleaner(entry.body)
+          if (entry.kind === Kind.snapshot && entry.part === 0) this.followCleaner(entry.body)
           this.position = entry.end
         }
         Object.assign(this.visible, { end: state.end, stable: state.stable })
@@ -427,7 +484,7 @@ export class OrderLog {
   }
 
   /** Only a snapshot tells what the source's cleaner has done. */
-  #followCleaner(part: Buffer): void {
+  protected override followCleaner(part: Buffer): void {
     const { state } = this
     const source = new PartitionState(this)
     source.restore(part)
@@ -446,30 +503,13 @@ export class OrderLog {
     const { end, stable } = this.state
     this.container.whenDurable({
       settle: (failure) => {
-        if (failure !== undefined) return this.close(this.#failure())
+        if (failure !== undefined) return this.close(this.failure())
+        assert(end >= this.visible.end && stable >= this.visible.stable, 'No consumer sees an offset go back')
         this.visible.end = end
         this.visible.stable = stable
         this.changes.notify()
       },
     })
-  }
-
-  #requireAccepted(refusal: Refusal | undefined): void {
-    if (refusal === undefined) return
-    if (this.isOver) throw this.signal.reason
-    throw new KafkaError(
-      Code.KAFKA_STORAGE_ERROR,
-      `The store has refused an append to ${refusal.segment}: ${refusal.code}`,
-    )
-  }
-
-  #failure(): KafkaError {
-    const { failure } = this.container
-    if (failure === undefined) return unknownTopic(this.name)
-    return new KafkaError(
-      failure.code === 'damaged' ? Code.KAFKA_STORAGE_ERROR : Code.NOT_LEADER_OR_FOLLOWER,
-      failure.message,
-    )
   }
 }
 

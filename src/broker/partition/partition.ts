@@ -28,9 +28,10 @@ import { TopicTraffic } from '../traffic.ts'
 import { Kind, type NewEntry, referenceTo } from './entries.ts'
 import type { Fence } from './fence.ts'
 import { Follower } from './follower.ts'
-import type { OrderLog } from './order-log.ts'
+import type { BatchLog, OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
-import { COMMITTER, type Duplicate, type Producer } from './state.ts'
+import { COMMITTER, type Duplicate } from './log-state.ts'
+import type { OpenTransaction, Producer } from './snapshot.ts'
 import { checkRecords } from './validation.ts'
 
 const COPY_BYTES = 4 * 1024 * 1024
@@ -116,7 +117,7 @@ export abstract class Partition<Checked = unknown> {
   }
 
   /** The log that takes the producers' batches, and so has their sequences and transactions. */
-  get batchLog(): OrderLog {
+  get batchLog(): BatchLog {
     return this.log
   }
 
@@ -379,8 +380,13 @@ export abstract class Partition<Checked = unknown> {
     if (this.requireRoomToCommit !== undefined) await this.requireRoomToCommit()
     const open = state.open.get(header.producerId)
     const isSameEpoch = state.producers.get(header.producerId)?.epoch === header.producerEpoch
-    const hasJoined = isSameEpoch && open !== undefined && open.firstOffset >= state.promoted.offset
+    const hasJoined = isSameEpoch && open !== undefined && !this.#isInherited(open)
     incoming.transaction = hasJoined ? open.number : await orAborted(join(header), signal)
+  }
+
+  /** Whether it began before the last promotion, so that no coordinator here knows it. Inboxes are not copied. */
+  #isInherited({ firstOffset }: OpenTransaction): boolean {
+    return this.batchLog === this.log && firstOffset < this.log.state.promoted.offset
   }
 
   /** The last checks and the write. It must stay synchronous: whatever happened between them could make a check wrong. */
@@ -494,7 +500,7 @@ export abstract class Partition<Checked = unknown> {
 }
 
 /** The batch that ends the transaction in this log. Undefined if it is not open there. */
-export function markerFor({ state, container }: OrderLog, marker: Marker): Buffer | undefined {
+export function markerFor({ state, container }: BatchLog, marker: Marker): Buffer | undefined {
   if (state.open.get(marker.producerId)?.number !== marker.number) return undefined
   const body = encodeMarker({ ...marker, timestamp: container.time.wallNow() })
   setBaseOffset(body, state.end)

@@ -1,127 +1,25 @@
-/**
- * A partition's state, without I/O. It follows from the entries of the order log, so it is atomic with the records. One `apply`
- * serves new entries and replayed ones.
- */
+/** A partition's state: besides its producers, how far its segments have offsets, its switches and promotions, and what the cleaner has done. */
 import { assert } from '../../base/assert.ts'
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
-import { type BatchHeader, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
-import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
-import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { type BatchHeader, headerOf } from '../../protocol/kafka/batch.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import { type Entry, hasPlace, Kind, type Place } from './entries.ts'
+import { LogState } from './log-state.ts'
+import type { Aborted, Base, Cursor, Loss, OpenTransaction, Snapshot, Switched } from './snapshot.ts'
 
-/** A producer has at most this many requests in flight. */
-const BATCHES_KEPT = 5
-export const SEQUENCES: number = 2 ** 31
-/** Kafka's `producer.id.expiration.ms`. */
-const PRODUCER_MS = 24 * 3_600_000
-const ITEMS_PER_PART = 5000
-/** The most recent ones are handed over. More would not fit into an entry. */
-export const PRODUCERS_PER_ENTRY = 20_000
-/** The producer of commits that take several steps. Stream tokens get lower ids, and other clients those from 2^48 on. */
-export const COMMITTER: { readonly producerId: number; readonly producerEpoch: number } = {
-  producerId: 2 ** 47,
-  producerEpoch: 0,
-}
-
-export interface Producer {
-  epoch: number
-  atMs: number
-  /** The last ones, oldest first. */
-  batches: StoredBatch[]
-  /** The number of its last transaction that has committed here. */
-  committed?: number
-  /** Its last batches may be in a hole or in a former source's inbox, so the next one may have any sequence. */
-  mayHaveGap?: true
-}
-
-/** Only an inbox has a digest, because it keeps no batch to compare a duplicate with. */
-type StoredBatch = readonly [
-  sequence: number,
-  count: number,
-  offset: number,
-  timestamp: number,
-  digest?: number,
-]
-
-/** Where a batch with the same sequences was stored. */
-export interface Duplicate {
-  readonly offset: number
-  readonly timestamp: number
-  readonly digest: number | undefined
-}
-
-export interface OpenTransaction {
-  readonly firstOffset: number
-  /** Given by its coordinator. Only a marker with the same number ends it. */
-  readonly number: number
-}
-
-/** `stableAfter` is the last stable offset after its marker, which ends a search. */
-type Aborted = readonly [producerId: number, firstOffset: number, marker: number, stableAfter: number]
-
-/** Offsets whose entries the state has never seen, and the transactions that may have ended there. */
-interface Loss {
-  readonly from: number
-  readonly to: number
-  readonly transactions: readonly (readonly [producerId: number, firstOffset: number])[]
-}
-
-/** How far a segment's events have offsets. */
-export interface Cursor {
-  at: number
-}
-
-/** The compacted records before the offset `to`. */
-export interface Base {
-  readonly slot: 0 | 1
-  /** See `BASE_ID_ATTRIBUTE`. */
-  readonly id: number
-  readonly to: number
-  /** Where the batch at `to` is in the order log. */
-  readonly position: number
-  /** The keys of the records before this offset have been applied. It may be after `to`. */
-  readonly cleanTo: number
-  /** The order log's `size` at `to`. */
-  readonly size: number
-  /** When its oldest tombstone was first compacted. */
-  readonly tombstoneMs: number | undefined
-}
+/** The heap that an aborted transaction takes. */
+const ABORTED_BYTES = 100
 
 /** What a partition gets from its predecessor after a switch. */
 export interface Inheritance {
   /** What an alias adds to the partition's offsets, if 1, 2, ... switches have led it here. */
   readonly shifts: readonly number[]
-  readonly producers: readonly (readonly [id: number, producer: Producer])[]
+  readonly producers: Snapshot['producers']
 }
 
-/** Where a switch has led into the partition. */
-export interface Switched {
-  readonly epoch: number
-  readonly offset: number
-  /** The alias's offset up to which the held batches of earlier streams were carried over. */
-  carriedTo: number
-  /** Absent until the partition has taken over. */
-  shifts?: Inheritance['shifts']
-}
-
-export class PartitionState {
-  /** The log start offset and the log end offset. */
-  start = 0
-  end = 0
-  /** See `Entry`. */
-  size = 0
-  timestampMax = -1
-  /** The values of all earlier records are in the stream, or never will be. */
-  copiedTo = 0
-  /** The offset after the last held batch. */
-  heldTo = 0
+export class PartitionState extends LogState {
   /** Where the last events ended. See `hasPlace`. */
   tail: Place = { segment: 0n, from: 0 }
-  /** Least recently used first. */
-  producers: Map<number, Producer> = new Map()
-  /** By producer, oldest first. */
-  open: Map<number, OpenTransaction> = new Map()
   aborted: Aborted[] = []
   cursors: Map<bigint, Cursor> = new Map()
   /** Every segment that was sealed by `epoch` is finished too. */
@@ -132,7 +30,6 @@ export class PartitionState {
   promoted: Readonly<Record<'term' | 'offset', number>> = { term: 0, offset: 0 }
   /** The offsets that forced promotions and rollbacks have skipped. */
   gaps: (readonly [from: number, to: number])[] = []
-  losses: Loss[] = []
   /** In a topic: the epoch of each finished home, and the offset after its records. */
   homeEnds: (readonly [epoch: number, offset: number])[] | undefined
   /** Set if the events of the batches in a stream's order log are envelopes. */
@@ -148,33 +45,26 @@ export class PartitionState {
   purgeTo: number | undefined
 
   readonly #isTopic: boolean
-  readonly #isInbox: boolean
 
-  constructor({ isTopic, isInbox = false }: { readonly isTopic: boolean; readonly isInbox?: boolean }) {
+  constructor({ isTopic }: { readonly isTopic: boolean }) {
+    super()
     this.#isTopic = isTopic
-    this.#isInbox = isInbox
   }
 
-  /** The last stable offset. */
-  get stable(): number {
-    for (const { firstOffset } of this.open.values()) return firstOffset
-    return this.end
+  override get heapBytes(): number {
+    return super.heapBytes + this.aborted.length * ABORTED_BYTES
   }
 
-  apply(entry: Entry): void {
+  override apply(entry: Entry): void {
     const { kind, offset, count, segment, from, length } = entry
-    // Before its first record, the state of a truncated copy has only an estimate of its offset.
-    assert(offset === this.end || this.size === 0, 'An entry begins at the log end offset')
     assert(
       kind !== Kind.copied || entry.copiedTo <= this.stable,
       'Only stable records are copied to the stream',
     )
-    this.end = offset + count
-    this.size = entry.size
-    this.timestampMax = entry.timestampMax
-    if (kind === Kind.whole || kind === Kind.held) this.#applyBatch(entry)
-    if (kind === Kind.producers) this.#takeOver(JSON.parse(entry.body.toString()) as Inheritance['producers'])
-    if (this.#isInbox) return
+    super.apply(entry)
+    const aborted = kind === Kind.whole || kind === Kind.held ? this.applyBatch(entry) : undefined
+    if (aborted !== undefined)
+      this.aborted.push([headerOf(entry.body).producerId, aborted.firstOffset, offset, this.stable])
     if (hasPlace(entry)) this.tail = { segment, from: from + length }
     if (kind === Kind.held) this.heldTo = this.end
     if (kind === Kind.copied) this.copiedTo = entry.copiedTo
@@ -196,19 +86,6 @@ export class PartitionState {
   advance(segment: bigint, to: number): void {
     const cursor = this.cursorOf(segment)
     cursor.at = Math.max(cursor.at, to)
-  }
-
-  /** Passes a hole, and ends the open transactions of these producers. */
-  skip({ offset, count, size, timestampMax }: Entry, producers: ReadonlySet<number>): void {
-    assert(offset + count >= this.end, 'A hole gives no offset back')
-    const transactions = Array.from(producers, (id) => [id, this.open.get(id)!.firstOffset] as const)
-    this.losses.push({ from: this.end, to: offset + count, transactions })
-    for (const id of producers) this.open.delete(id)
-    for (const producer of this.producers.values()) producer.mayHaveGap = true
-    this.end = offset + count
-    this.size = Math.max(this.size, size)
-    this.timestampMax = Math.max(this.timestampMax, timestampMax)
-    if (this.copiedTo >= this.heldTo) this.copiedTo = this.end
   }
 
   /** Whether the entry has records of a transaction whose outcome is lost. That stays so if the chunk is put back. */
@@ -252,30 +129,6 @@ export class PartitionState {
     return cursor
   }
 
-  /** The sequence that follows the producer's last batch. Each epoch begins at 0. */
-  nextSequence({ producerId, producerEpoch }: BatchHeader): number {
-    const producer = this.producers.get(producerId)
-    return producer?.epoch === producerEpoch ? sequenceAfter(producer) : 0
-  }
-
-  /** Returns where a duplicate was stored. Throws if the batch is out of sequence (KIP-98, KIP-360). */
-  checkSequence(header: BatchHeader): Duplicate | undefined {
-    const { producerId, producerEpoch, baseSequence, count } = header
-    const producer = this.producers.get(producerId)
-    if (producer === undefined) return undefined
-    if (producerEpoch < producer.epoch)
-      throw new KafkaError(Code.INVALID_PRODUCER_EPOCH, `The producer has epoch ${producer.epoch} now`)
-    const batches = producerEpoch === producer.epoch ? producer.batches : []
-    const same = batches.find((batch) => batch[0] === baseSequence && batch[1] === count)
-    if (same !== undefined) return { offset: same[2], timestamp: same[3], digest: same[4] }
-    const expected = this.nextSequence(header)
-    if (baseSequence === expected || producer.mayHaveGap) return undefined
-    throw new KafkaError(
-      Code.OUT_OF_ORDER_SEQUENCE_NUMBER,
-      `Expected sequence ${expected}, not ${baseSequence}`,
-    )
-  }
-
   /**
    * The aborted transactions that may have records between these offsets. Compaction removes markers, and a consumer that got a
    * transaction without its marker would drop the producer's later records too.
@@ -302,12 +155,9 @@ export class PartitionState {
     return !this.abortedIn(baseOffset, baseOffset + 1).some((one) => one.producerId === producerId)
   }
 
-  /** Drops idle producers, and transactions of which no record is left. */
-  expire(ageOf: (atMs: number) => number): void {
-    for (const [id, { atMs }] of this.producers) {
-      if (ageOf(atMs) < PRODUCER_MS) break
-      if (!this.open.has(id)) this.producers.delete(id)
-    }
+  /** Also drops the transactions of which no record is left. */
+  override expire(ageOf: (atMs: number) => number): void {
+    super.expire(ageOf)
     const first = Math.min(Math.max(this.start, this.base?.to ?? 0), this.copiedTo)
     this.aborted.splice(
       0,
@@ -315,31 +165,42 @@ export class PartitionState {
     )
   }
 
-  /** In parts, because an entry has a limit. */
-  snapshot(): Buffer[] {
-    const producers = [...this.producers]
-    const parts: object[] = [Object.assign({}, this, { producers: [], aborted: [] })]
-    for (const [name, all] of Object.entries({ producers, aborted: this.aborted }))
-      for (let at = 0; at < all.length; at += ITEMS_PER_PART)
-        parts.push({ [name]: all.slice(at, at + ITEMS_PER_PART) })
-    Object.assign(parts[0]!, { parts: parts.length })
-    return parts.map((part) => Buffer.from(textOfMessage(part)))
+  protected override toStored(): Required<Snapshot> {
+    return {
+      ...super.toStored(),
+      aborted: this.aborted,
+      tail: this.tail,
+      cursors: this.cursors,
+      finished: this.finished,
+      epoch: this.epoch,
+      switched: this.switched,
+      promoted: this.promoted,
+      gaps: this.gaps,
+      homeEnds: this.homeEnds,
+      batchEnvelopes: this.batchEnvelopes,
+      base: this.base,
+      hasForeignStart: this.hasForeignStart,
+      deletedTo: this.deletedTo,
+      purgeTo: this.purgeTo,
+    }
   }
 
-  restore(part: Buffer): void {
-    const {
-      producers = [],
-      aborted = [],
-      parts: _,
-      ...rest
-    } = messageOfText(part.toString()) as {
-      producers?: [number, Producer][]
-      aborted?: Aborted[]
-      parts?: number
-    }
-    Object.assign(this, rest)
-    for (const [id, producer] of producers) this.producers.set(id, producer)
-    this.aborted.push(...aborted)
+  protected override fromStored(stored: Partial<Snapshot>): void {
+    super.fromStored(stored)
+    this.aborted.push(...(stored.aborted ?? []))
+    this.tail = stored.tail ?? this.tail
+    this.cursors = stored.cursors ?? this.cursors
+    this.finished = stored.finished ?? this.finished
+    this.epoch = stored.epoch ?? this.epoch
+    this.switched = stored.switched ?? this.switched
+    this.promoted = stored.promoted ?? this.promoted
+    this.gaps = stored.gaps ?? this.gaps
+    this.homeEnds = stored.homeEnds ?? this.homeEnds
+    this.batchEnvelopes = stored.batchEnvelopes ?? this.batchEnvelopes
+    this.base = stored.base ?? this.base
+    this.hasForeignStart = stored.hasForeignStart ?? this.hasForeignStart
+    this.deletedTo = stored.deletedTo ?? this.deletedTo
+    this.purgeTo = stored.purgeTo ?? this.purgeTo
   }
 
   #promote({ term, offset, count }: Entry & { readonly term: number }): void {
@@ -355,74 +216,6 @@ export class PartitionState {
 
   #inherit({ shifts, producers }: Inheritance): void {
     this.switched!.shifts = shifts
-    this.#takeOver(producers)
+    this.takeOver(producers)
   }
-
-  #takeOver(producers: Inheritance['producers']): void {
-    for (const [id, producer] of producers)
-      if (producer.epoch >= (this.producers.get(id)?.epoch ?? 0)) this.producers.set(id, producer)
-  }
-
-  #applyBatch(entry: Entry): void {
-    const { body, offset, count, atMs, length } = entry
-    const header = headerOf(body)
-    assert(header.baseOffset === offset && header.count === count, 'A batch has the offsets of its entry')
-    const { producerId, producerEpoch: epoch } = header
-    if (producerId < 0) return
-    const producer: Producer = this.producers.get(producerId) ?? {
-      epoch,
-      atMs,
-      batches: [],
-      ...(header.isControl && this.losses.length > 0 && { mayHaveGap: true }),
-    }
-    // The order needs to be right only within a minute, and most batches can skip this.
-    if (atMs - producer.atMs > 60_000) {
-      this.producers.delete(producerId)
-      producer.atMs = atMs
-    }
-    this.producers.set(producerId, producer)
-    if (epoch > producer.epoch) Object.assign(producer, { epoch, batches: [] })
-    const open = this.open.get(producerId)
-    if (header.isControl) {
-      this.open.delete(producerId)
-      // A mirror may lack the start of the transaction. See `OrderLog.load`.
-      if (open === undefined) return
-      if (isCommitMarker(body)) producer.committed = open.number
-      else if (!this.#isInbox) this.aborted.push([producerId, open.firstOffset, offset, this.stable])
-      return
-    }
-    if (producer.mayHaveGap) delete producer.mayHaveGap
-    const batch = [header.baseSequence, count, offset, header.maxTimestamp] as const
-    if (producer.batches.push(this.#isInbox ? [...batch, length] : batch) > BATCHES_KEPT)
-      producer.batches.shift()
-    if (header.isTransactional && open === undefined)
-      this.open.set(producerId, {
-        firstOffset: offset,
-        number: entry.kind === Kind.held ? entry.transaction : 0,
-      })
-  }
-}
-
-/** The number of parts of the snapshot that begins with this one. */
-export function partsOfSnapshot(first: Buffer): number {
-  return (messageOfText(first.toString()) as { parts: number }).parts
-}
-
-/** Whether the producer has got further than `known` shows. */
-export function hasLaterBatch(producer: Producer, known: Producer | undefined): boolean {
-  if (known?.epoch !== producer.epoch) return producer.epoch > (known?.epoch ?? -1)
-  return known.batches.length === 0
-    ? producer.batches.length > 0
-    : isAfter(sequenceAfter(producer), sequenceAfter(known))
-}
-
-function sequenceAfter({ batches }: Producer): number {
-  const [sequence = 0, count = 0] = batches.at(-1) ?? []
-  return (sequence + count) % SEQUENCES
-}
-
-/** Sequences wrap to 0. */
-export function isAfter(sequence: number, other: number): boolean {
-  const distance = (sequence - other + SEQUENCES) % SEQUENCES
-  return distance > 0 && distance < SEQUENCES / 2
 }

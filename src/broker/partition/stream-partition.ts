@@ -15,7 +15,7 @@ import { type CheckedBatch, checkForStream, refusesKeys } from '../inbox/records
 import type { NewEntry } from './entries.ts'
 import { Fence } from './fence.ts'
 import { checkRecordLimits } from './limits.ts'
-import type { OrderLog } from './order-log.ts'
+import type { BatchLog } from './order-log.ts'
 import {
   type Appended,
   appendTimeOf,
@@ -26,7 +26,7 @@ import {
   reusedSequence,
   sealed,
 } from './partition.ts'
-import type { Duplicate } from './state.ts'
+import type { Duplicate } from './log-state.ts'
 
 export class StreamPartition extends Partition<CheckedBatch> {
   protected readonly fence: Fence = new Fence(this.log, (signal) =>
@@ -41,7 +41,7 @@ export class StreamPartition extends Partition<CheckedBatch> {
     return this.#inbox
   }
 
-  override get batchLog(): OrderLog {
+  override get batchLog(): BatchLog {
     return this.#inbox?.log ?? this.log
   }
 

@@ -23,7 +23,7 @@ import {
   sealed,
 } from './partition.ts'
 import { readBatches } from './reader.ts'
-import type { Duplicate } from './state.ts'
+import type { Duplicate } from './log-state.ts'
 
 export class TopicPartition extends Partition<void> {
   readonly keyOrder: KeyOrder = new KeyOrder(this.log, this.follower)

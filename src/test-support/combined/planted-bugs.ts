@@ -23,7 +23,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a mirror that loads ignores the snapshots after the named one': {
     seed: 1799170504020,
     symptom: /stuck: the last obstacles/,
-    edits: [['broker/partition/order-log.ts', 'log.isCopy && part < 0', 'false']],
+    edits: [['broker/partition/order-log.ts', 'this.isCopy && part < 0', 'false']],
   },
   "a promotion repeats the former source's deletions": {
     seed: 1012,

@@ -1,6 +1,7 @@
 /** Bugs that the `kafka` scenario must detect. See product/planted-bugs.ts. */
 import { GroupCoordinator } from '../../broker/groups/coordinator.ts'
-import { OrderLog } from '../../broker/partition/order-log.ts'
+import { LogState } from '../../broker/partition/log-state.ts'
+import { BatchLog } from '../../broker/partition/order-log.ts'
 import { PartitionState } from '../../broker/partition/state.ts'
 import { TransactionCoordinator } from '../../broker/transactions.ts'
 import { patch } from '../cluster/planted-bugs.ts'
@@ -8,11 +9,11 @@ import { patch } from '../cluster/planted-bugs.ts'
 export const KAFKA_BUGS: Readonly<Record<string, { readonly symptom: RegExp; replace(): () => void }>> = {
   'a retry is stored again': {
     symptom: /duplicate: /,
-    replace: () => patch(PartitionState.prototype, 'checkSequence', () => () => undefined),
+    replace: () => patch(LogState.prototype, 'checkSequence', () => () => undefined),
   },
   'a batch is acknowledged before its fsync': {
     symptom: /changed offset: |lost: |Expected sequence/,
-    replace: () => patch(OrderLog.prototype, 'durable', () => async () => undefined),
+    replace: () => patch(BatchLog.prototype, 'durable', () => async () => undefined),
   },
   'aborted values are copied to the stream': {
     symptom: /uncommitted: /,

@@ -8,7 +8,7 @@
  */
 import { LruCache } from '../../../base/collections/lru.ts'
 import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../../protocol/kafka/batch.ts'
-import { isAfter, type PartitionState } from '../../../broker/partition/state.ts'
+import { isAfter, type LogState } from '../../../broker/partition/log-state.ts'
 
 const PARTITIONS_MAX = 1000
 
@@ -38,7 +38,7 @@ export class FailedBatches {
   }
 
   /** Whether the batch must wait for the retry of an earlier one. If not, that failure is forgotten. A relay has no `state`. */
-  hasGap(key: string, batch: Buffer, state?: PartitionState): boolean {
+  hasGap(key: string, batch: Buffer, state?: LogState): boolean {
     if (batch.length < BATCH_HEADER_BYTES) return false
     const header = headerOf(batch)
     const failure = this.#find(key, header)

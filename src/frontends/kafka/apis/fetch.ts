@@ -7,7 +7,7 @@ import { isSwitchedAway } from '../../../broker/aliases.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
 import { readBatches } from '../../../broker/partition/reader.ts'
 import { offsetAt, readStable, TIMESTAMP } from '../../../broker/partition/records.ts'
-import type { Base } from '../../../broker/partition/state.ts'
+import type { Base } from '../../../broker/partition/snapshot.ts'
 import type { View } from '../../../broker/partition/view.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 

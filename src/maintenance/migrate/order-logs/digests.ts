@@ -1,7 +1,8 @@
 /** An inbox tells a producer's retry from other records with the same sequence by a digest. The old formats compared the batches. */
 import { checkForStream } from '../../../broker/inbox/records.ts'
 import { Kind } from '../../../broker/partition/entries.ts'
-import { type Producer, PRODUCERS_PER_ENTRY } from '../../../broker/partition/state.ts'
+import { PRODUCERS_PER_ENTRY } from '../../../broker/partition/log-state.ts'
+import type { Producer } from '../../../broker/partition/snapshot.ts'
 import { headerOf, Records } from '../../../protocol/kafka/batch.ts'
 import { KafkaError } from '../../../protocol/kafka/errors.ts'
 import { Batches } from './batches.ts'

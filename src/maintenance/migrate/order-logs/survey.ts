@@ -116,14 +116,9 @@ function arrivalOf({ atMs }: Entry, range: IndexedRange | undefined): number {
   return range === undefined ? atMs : Math.min(Math.max(atMs, range.fromMs), range.untilMs)
 }
 
-/** `restore` takes every field of a snapshot, and the next snapshot would keep the obsolete ones. */
-function withPresentFields(old: PartitionState, { hasBatchEnvelopes }: OldStream): PartitionState {
-  const state = new PartitionState({ isTopic: false })
-  Object.assign(
-    state,
-    Object.fromEntries(Object.entries(old).filter(([field]) => Object.hasOwn(state, field))),
-  )
-  state.cursors = new Map(Array.from(old.cursors, ([segment, { at }]) => [segment, { at }]))
+/** An old cursor has more fields, which the next snapshot would keep. */
+function withPresentFields(state: PartitionState, { hasBatchEnvelopes }: OldStream): PartitionState {
+  state.cursors = new Map(Array.from(state.cursors, ([segment, { at }]) => [segment, { at }]))
   // Only a topic uses it, and it must not depend on which entries this site has.
   state.tail = { segment: 0n, from: 0 }
   if (hasBatchEnvelopes) state.batchEnvelopes = true

@@ -86,7 +86,9 @@ export const PARTITION_APIS: Handlers = {
     const describe = async (topic: string, partition: number, signal: AbortSignal) => {
       const view = await call.open(topic, partition, signal).catch(unlessNotFixed)
       if (view === undefined) return { activeProducers: [], errorMessage: null }
-      const { state, isInbox } = view.partition.batchLog
+      const { batchLog, log } = view.partition
+      const { state } = batchLog
+      const isInbox = batchLog !== log
       const activeProducers = Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
         const [sequence = 0, count = 0, , timestamp] = batches.at(-1) ?? []
         const open = state.open.get(producerId)

@@ -13,7 +13,7 @@ import {
   type KafkaRecord,
   Records,
 } from '../../../../protocol/kafka/batch.ts'
-import { SEQUENCES } from '../../../../broker/partition/state.ts'
+import { SEQUENCES } from '../../../../broker/partition/log-state.ts'
 import { LogError } from '../../../../segment-store/log/durable-log.ts'
 import { hasBatch } from '../../order-logs/old-entries.ts'
 import type { LogWriter } from './new-log.ts'

@@ -1,6 +1,7 @@
 /** Turns a partition of format 4 into one of a topic: an order log with whole batches, a base if it needs one, and computed homes. */
 import { Kind, type Place, type StoredEntry } from '../../../../broker/partition/entries.ts'
-import { type Base, PartitionState } from '../../../../broker/partition/state.ts'
+import type { Base } from '../../../../broker/partition/snapshot.ts'
+import { PartitionState } from '../../../../broker/partition/state.ts'
 import { findKey } from '../../../../broker/partition/key-order.ts'
 import { headerOf } from '../../../../protocol/kafka/batch.ts'
 import { BASE_ID_ATTRIBUTE } from '../../../../protocol/kafka/mirrors.ts'

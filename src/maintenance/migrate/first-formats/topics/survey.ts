@@ -1,7 +1,8 @@
 /** Replays a partition of format 4, to learn its state and how its events can become those of a topic. */
 import { assert } from '../../../../base/assert.ts'
 import { type Entry, Kind, NO_BYTES } from '../../../../broker/partition/entries.ts'
-import { type Cursor, PartitionState } from '../../../../broker/partition/state.ts'
+import type { Cursor } from '../../../../broker/partition/snapshot.ts'
+import { PartitionState } from '../../../../broker/partition/state.ts'
 import { messageOfText, textOfMessage } from '../../../../protocol/controller/local-messages.ts'
 import { SNAPSHOT_ATTRIBUTE } from '../../../../protocol/kafka/mirrors.ts'
 import { splitSegmentId } from '../../../../protocol/names.ts'
