@@ -1,6 +1,6 @@
 /**
  * The hash murmur3_128 (x64 variant) of a text's UTF-16 units in little-endian order, as Guava computes it. V8 compiles BigInts
- * into machine instructions if each step is cut to 64 bits, and they do not leave their function.
+ * into machine instructions if each step is cut to 64 bits, and none outlives a function or a turn of a loop.
  */
 const { asUintN } = BigInt
 const C1 = 0x87c37b91114253d5n
@@ -9,8 +9,10 @@ const BLOCK_BYTES = 16
 
 /** A hash is computed in one go, so all share these. Only a long text gets memory of its own. */
 const shortInput = new DataView(new ArrayBuffer(2048))
-/** The seed and the input's length, and afterwards the result. */
-const state = new DataView(new ArrayBuffer(16))
+/** It has h1 and h2, and then the two numbers below. */
+const state = new DataView(new ArrayBuffer(32))
+const MIXED_AT = 16
+const LENGTH_AT = 24
 
 /** The two 64-bit numbers of a hash, each as two int32 halves. */
 export interface Hash128 {
@@ -55,11 +57,18 @@ function inputFor(units: number): DataView {
 }
 
 function hashOf(input: DataView, length: number, seed: number): Hash128 {
-  state.setInt32(0, seed, true)
-  state.setInt32(4, seed >> 31, true)
-  state.setInt32(8, length, true)
-  state.setInt32(12, 0, true)
-  mix(input, length - (length % BLOCK_BYTES))
+  for (let at = 0; at < BLOCK_BYTES; at += 8) {
+    state.setInt32(at, seed, true)
+    state.setInt32(at + 4, seed >> 31, true)
+  }
+  state.setInt32(LENGTH_AT, length, true)
+  let at = 0
+  for (; at + BLOCK_BYTES <= length; at += BLOCK_BYTES) {
+    mixInput(input, at)
+    mixState()
+  }
+  mixInput(input, at)
+  finish()
   return {
     firstHigh: state.getInt32(4, true),
     firstLow: state.getInt32(0, true),
@@ -68,28 +77,31 @@ function hashOf(input: DataView, length: number, seed: number): Hash128 {
   }
 }
 
-function mix(input: DataView, lastBlock: number): void {
-  let h1 = asUintN(64, state.getBigUint64(0, true))
-  let h2 = h1
-  for (let at = 0; ; at += BLOCK_BYTES) {
-    let k1 = asUintN(64, input.getBigUint64(at, true) * C1)
-    k1 = asUintN(64, asUintN(64, k1 << 31n) | (k1 >> 33n))
-    h1 = asUintN(64, h1 ^ asUintN(64, k1 * C2))
-    let k2 = asUintN(64, input.getBigUint64(at + 8, true) * C2)
-    k2 = asUintN(64, asUintN(64, k2 << 33n) | (k2 >> 31n))
-    const mixed = asUintN(64, h2 ^ asUintN(64, k2 * C1))
-    if (at === lastBlock) {
-      h2 = mixed
-      break
-    }
-    h1 = asUintN(64, asUintN(64, h1 << 27n) | (h1 >> 37n))
-    h1 = asUintN(64, asUintN(64, asUintN(64, h1 + h2) * 5n) + 0x52dce729n)
-    h2 = asUintN(64, asUintN(64, mixed << 31n) | (mixed >> 33n))
-    h2 = asUintN(64, asUintN(64, asUintN(64, h2 + h1) * 5n) + 0x38495ab5n)
-  }
-  const length = state.getBigUint64(8, true)
-  h2 = asUintN(64, h2 ^ length)
-  h1 = asUintN(64, asUintN(64, h1 ^ length) + h2)
+/** Changes h1, and leaves the change of h2 for the next step, which may need h2 as it was. */
+function mixInput(input: DataView, at: number): void {
+  let k1 = asUintN(64, input.getBigUint64(at, true) * C1)
+  k1 = asUintN(64, asUintN(64, k1 << 31n) | (k1 >> 33n))
+  state.setBigUint64(0, asUintN(64, state.getBigUint64(0, true) ^ asUintN(64, k1 * C2)), true)
+  let k2 = asUintN(64, input.getBigUint64(at + 8, true) * C2)
+  k2 = asUintN(64, asUintN(64, k2 << 33n) | (k2 >> 31n))
+  state.setBigUint64(MIXED_AT, asUintN(64, state.getBigUint64(8, true) ^ asUintN(64, k2 * C1)), true)
+}
+
+function mixState(): void {
+  let h1 = state.getBigUint64(0, true)
+  h1 = asUintN(64, asUintN(64, h1 << 27n) | (h1 >> 37n))
+  h1 = asUintN(64, asUintN(64, asUintN(64, h1 + state.getBigUint64(8, true)) * 5n) + 0x52dce729n)
+  let h2 = state.getBigUint64(MIXED_AT, true)
+  h2 = asUintN(64, asUintN(64, h2 << 31n) | (h2 >> 33n))
+  h2 = asUintN(64, asUintN(64, asUintN(64, h2 + h1) * 5n) + 0x38495ab5n)
+  state.setBigUint64(0, h1, true)
+  state.setBigUint64(8, h2, true)
+}
+
+function finish(): void {
+  const length = state.getBigUint64(LENGTH_AT, true)
+  let h2 = asUintN(64, state.getBigUint64(MIXED_AT, true) ^ length)
+  let h1 = asUintN(64, asUintN(64, state.getBigUint64(0, true) ^ length) + h2)
   h2 = asUintN(64, h2 + h1)
   h1 = asUintN(64, asUintN(64, h1 ^ (h1 >> 33n)) * 0xff51afd7ed558ccdn)
   h1 = asUintN(64, asUintN(64, h1 ^ (h1 >> 33n)) * 0xc4ceb9fe1a85ec53n)
