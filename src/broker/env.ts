@@ -26,10 +26,10 @@ export interface BrokerEnv {
   readonly segments: SegmentCalls
   readonly topics: TopicCall
   /**
-   * Resolves with the writer's last number in the segment, once that is durable. It stays lower if the segment is sealed.
-   * Rejects with CORRUPT_MESSAGE if its container is corrupt.
+   * Resolves with the writer's last number in each segment, once that is durable. It stays lower if the segment is sealed.
+   * Rejects with CORRUPT_MESSAGE if a container is corrupt. It settles only when all deliveries have ended.
    */
-  readonly deliver: (delivery: Delivery) => Promise<{ last: number }>
+  readonly deliver: (deliveries: readonly Delivery[]) => Promise<number[]>
   /** Opens our own client, which reaches all nodes. */
   readonly connect: () => Store
   readonly tenants: Tenants

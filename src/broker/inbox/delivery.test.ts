@@ -71,7 +71,8 @@ async function deliver(server: Server, value = 'a'): Promise<{ last: number }> {
   const { env } = await server.broker()
   const events = eventsOf(batchOf([value])).bytes
   const parts: Delivery['parts'] = [{ number: 1, count: 1, events, keyless: [0, 0] }]
-  return env.deliver({ segment: SEGMENT, writerId: 'millrace-1234567', parts })
+  const [last] = await env.deliver([{ segment: SEGMENT, writerId: 'millrace-1234567', parts }])
+  return { last: last! }
 }
 
 test(
@@ -231,7 +232,7 @@ test('delivery: the bytes arrive intact from the same node and from another', ()
         const events = eventsOf(batchOf([{ value }])).bytes
         return { number: 3 * nth + index + 1, count: 1, events, keyless: [0, 0] as [number, number] }
       })
-      await (await server.broker()).env.deliver({ segment: SEGMENT, writerId: 'millrace-1234567', parts })
+      await (await server.broker()).env.deliver([{ segment: SEGMENT, writerId: 'millrace-1234567', parts }])
       values.push(...own)
     }
     deepStrictEqual(

@@ -2,24 +2,17 @@
  * Appends the events of an inbox to the segments of its stream, on any node. A segment skips the batches whose numbers it has, so
  * any leader can repeat any delivery.
  */
-import { inParallel } from '../../base/concurrency/queues.ts'
-import type { Routes } from '../../protocol/kafka/topics.ts'
+import type { Delivery, Routes } from '../../protocol/kafka/topics.ts'
 import { byKey } from '../../protocol/key-range.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import { outOfDate } from '../env.ts'
 import type { BatchLog } from '../partition/order-log.ts'
-import { divide, indexOf, keylessIn, type Part } from './parts.ts'
+import type { Part } from './parts.ts'
 
 const CALLS_AT_ONCE = 256
 
 /** The stream was sealed before it had all events. */
 export class SealedError extends Error {}
-
-/** `number` is that of the part's batch, which is its event number in every segment. */
-export interface NumberedPart {
-  readonly number: number
-  readonly part: Part
-}
 
 interface Sender {
   readonly writerId: string
@@ -37,8 +30,6 @@ interface Step {
 }
 
 export class Router {
-  /** The open segments as far as it knows them, sorted by key. */
-  segments: readonly Target[] = []
   readonly #log: BatchLog
   /** The segments that were open in the epoch `since`, and all later ones. */
   #routes: (Routes & { readonly since: number }) | undefined
@@ -54,11 +45,16 @@ export class Router {
     return this.#routes?.epoch ?? 0
   }
 
+  /** The open segments as far as it knows them, sorted by key. */
+  get segments(): readonly Target[] {
+    return (this.#routes && this.#stepsFrom(this.#routes, this.#routes.epoch)[0]?.targets) ?? []
+  }
+
   /**
    * Every attempt must begin in the same `epoch`, because an earlier one may have stored events there. It goes epoch by epoch, so
    * that a merged segment gets what all its predecessors have refused in one append.
    */
-  async send(parts: readonly NumberedPart[], epoch: number, sender: Sender): Promise<void> {
+  async send(parts: readonly Part[], epoch: number, sender: Sender): Promise<void> {
     const known = this.#routes
     let routes = known && known.since <= epoch && epoch <= known.epoch ? known : await this.#load(epoch)
     for (let [left, done] = [parts, epoch - 1]; left.length > 0;) {
@@ -73,46 +69,49 @@ export class Router {
   /** The first step has all segments that were open in the epoch. */
   #stepsFrom(routes: Routes, epoch: number): readonly Step[] {
     if (this.#plan?.routes === routes && this.#plan.epoch === epoch) return this.#plan.steps
-    const open = this.#targetsOf(routes.segments.filter(({ sealedIn = Infinity }) => sealedIn > epoch))
+    const open = routes.segments
+      .filter(({ sealedIn = Infinity }) => sealedIn > epoch)
+      .map((segment) => ({ ...segment, name: this.#log.source.nameOf(segment.id) }))
+      .toSorted(byKey)
     const byEpoch = Map.groupBy(open, ({ id }) => Math.max(epoch, splitSegmentId(id).epoch))
     const steps = Array.from(byEpoch, ([first, targets]) => ({ epoch: first, targets }))
     this.#plan = { routes, epoch, steps: steps.toSorted((a, b) => a.epoch - b.epoch) }
     return this.#plan.steps
   }
 
-  #targetsOf(segments: Routes['segments']): Target[] {
-    return segments
-      .map((segment) => ({ ...segment, name: this.#log.source.nameOf(segment.id) }))
-      .toSorted(byKey)
-  }
-
   /** Resolves with the events that these segments have not taken. */
   async #sendTo(
     targets: readonly Target[],
-    parts: readonly NumberedPart[],
+    parts: readonly Part[],
     { writerId, sinceMs }: Sender,
-  ): Promise<NumberedPart[]> {
-    const { env, range, signal } = this.#log
-    const byTarget = new Map<Target, NumberedPart[]>()
-    const left: NumberedPart[] = []
-    for (const { number, part: whole } of parts)
-      for (const part of divide(whole, targets)) {
-        const target = targets[indexOf(targets, part.lowest)]
-        const own = target === undefined ? left : byTarget.getOrInsert(target, [])
-        own.push({ number, part })
-      }
-    signal.throwIfAborted()
+  ): Promise<Part[]> {
+    const { env, signal } = this.#log
+    const byIndex: (Part[] | undefined)[] = []
+    const deliveries: Delivery[] = []
+    const left: Part[] = []
     const waitedMs = env.host.clock.monotonicMs() - sinceMs
-    await inParallel([...byTarget], CALLS_AT_ONCE, async ([{ name: segment }, own]) => {
-      const sent = own.map(({ number, part }) => ({
-        number,
-        count: part.hashes.length,
-        events: part.events,
-        keyless: keylessIn(part, range.low),
-      }))
-      const { last } = await env.deliver({ segment, writerId, parts: sent, waitedMs })
-      for (const one of own) if (one.number > last) left.push(one)
-    })
+    const add = (part: Part, index: number): void => {
+      let own = index < 0 ? left : byIndex[index]
+      if (own === undefined) {
+        own = []
+        byIndex[index] = own
+        deliveries.push({ segment: targets[index]!.name, writerId, parts: own, waitedMs })
+      }
+      own.push(part)
+    }
+    for (const part of parts) {
+      const index = part.indexIn(targets)
+      if (index >= 0) add(part, index)
+      else for (const smaller of part.divide(targets)) add(smaller, smaller.indexIn(targets))
+    }
+    for (let at = 0; at < deliveries.length; at += CALLS_AT_ONCE) {
+      signal.throwIfAborted()
+      const sent = deliveries.slice(at, at + CALLS_AT_ONCE)
+      const lasts = await env.deliver(sent)
+      sent.forEach(({ parts: own }, nth) => {
+        for (const part of own) if (part.number > lasts[nth]!) left.push(part as Part)
+      })
+    }
     return left.toSorted((a, b) => a.number - b.number)
   }
 
@@ -122,7 +121,6 @@ export class Router {
     const routes = await env.topics('routes', { scope, stream, id, since }).catch(this.#log.closeIfGone)
     if (routes.epoch < Math.max(since, this.epoch)) throw outOfDate()
     this.#routes = { ...routes, since }
-    this.segments = this.#targetsOf(routes.segments.filter(({ sealedIn }) => sealedIn === undefined))
     return this.#routes
   }
 }

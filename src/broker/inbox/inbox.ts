@@ -20,11 +20,11 @@ import type { Follower } from '../partition/follower.ts'
 import type { Reserve } from '../partition/memory.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import { hasLaterBatch, PRODUCERS_PER_ENTRY } from '../partition/log-state.ts'
-import { type NumberedPart, Router, SealedError } from './delivery.ts'
+import { Router, SealedError } from './delivery.ts'
 import { decodeInboxEntry, encodeInboxEntry, type InboxEntry } from './entries.ts'
 import type { Kept } from './kept.ts'
 import { InboxLog } from './log.ts'
-import { convert, type Converted, type Destination } from './parts.ts'
+import { convert, type Converted, type Destination, type Part } from './parts.ts'
 import { deliveryBytesMax } from './shared-deliveries.ts'
 
 const RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 2 }
@@ -298,7 +298,7 @@ export class Inbox {
     const { container, entries } = log
     const { writer, epoch, sinceMs } = this.#due.next!
     const buffers: Buffer[] = []
-    const parts: NumberedPart[] = []
+    const parts: Part[] = []
     const bytesMax = deliveryBytesMax(log.env)
     let [taken, bytes] = [0, 0]
     for (; taken < this.#due.length && bytes < bytesMax; taken++) {
@@ -306,7 +306,10 @@ export class Inbox {
       if (due.writer !== writer || due.epoch !== epoch || due.dueAt > entries.segment.durableLength) break
       const converted = due.kept ?? (await this.#read(due, reserve))
       if (converted === undefined) continue
-      for (const part of converted.parts) parts.push({ number: due.number, part })
+      for (const part of converted.parts) {
+        part.number = due.number
+        parts.push(part)
+      }
       buffers.push(converted.events)
       bytes += converted.events.length
     }

@@ -18,8 +18,40 @@ const POLL_MS = 5
 
 type Parts = Delivery['parts']
 
-interface Waiter extends PromiseWithResolvers<{ last: number }> {
+/** One call of `deliver`. */
+class Sending {
+  readonly result = Promise.withResolvers<number[]>()
+  readonly #lasts: number[]
+  #left: number
+  #failed: { readonly error: unknown } | undefined
+
+  constructor(deliveries: readonly Delivery[]) {
+    this.#lasts = deliveries.map(() => 0)
+    this.#left = deliveries.length
+  }
+
+  answer(nth: number, last: number): void {
+    this.#lasts[nth] = last
+    this.#end()
+  }
+
+  fail(error: unknown): void {
+    this.#failed ??= { error }
+    this.#end()
+  }
+
+  #end(): void {
+    if (--this.#left > 0) return
+    if (this.#failed === undefined) this.result.resolve(this.#lasts)
+    else this.result.reject(this.#failed.error)
+  }
+}
+
+/** The `nth` delivery of a `Sending`. */
+interface Waiter {
   readonly delivery: Delivery
+  readonly sending: Sending
+  readonly nth: number
 }
 
 /** A delivery takes one turn, and guaranteed writes queue behind it in the log. So it takes no more once it has this size. */
@@ -41,33 +73,43 @@ export function sharedDeliveries(
     for (const { waiters } of calls) void answer(waiters)
   }
 
-  async function answer([first, ...rest]: readonly Waiter[]): Promise<void> {
-    const others = rest.map(({ delivery: { writerId, parts } }) => ({ writerId, parts }))
-    const waitedMs = Math.max(first!.delivery.waitedMs ?? 0, ...rest.map((one) => one.delivery.waitedMs ?? 0))
+  async function answer(waiters: readonly Waiter[]): Promise<void> {
+    const { segment, writerId, parts } = waiters[0]!.delivery
+    const others = waiters.slice(1).map(({ delivery }) => delivery)
+    const waitedMs = waiters.reduce((most, { delivery }) => Math.max(most, delivery.waitedMs ?? 0), 0)
+    let delivered: Delivered
     try {
-      const delivered = await send({ ...first!.delivery, waitedMs, others })
-      first!.resolve({ last: delivered.last })
-      for (const [nth, waiter] of rest.entries())
-        if (delivered.others === undefined) void answer([waiter])
-        else waiter.resolve({ last: delivered.others[nth]! })
+      delivered = await send({ segment, writerId, parts, waitedMs, others })
     } catch (error) {
-      for (const { reject } of [first!, ...rest]) reject(error)
+      for (const { sending } of waiters) sending.fail(error)
+      return
     }
+    waiters.forEach((waiter, nth) => {
+      const last = nth === 0 ? delivered.last : delivered.others?.[nth - 1]
+      if (last === undefined) void answer([waiter])
+      else waiter.sending.answer(waiter.nth, last)
+    })
   }
 
-  return (delivery) => {
-    const waiter = { ...Promise.withResolvers<{ last: number }>(), delivery }
-    const bytes = bytesOf(delivery.parts)
+  function add(waiter: Waiter): void {
+    const { segment, parts } = waiter.delivery
+    const bytes = bytesOf(parts)
     if (waiting.size === 0) clock.defer(flush)
-    const call = waiting.get(delivery.segment)
-    if (call !== undefined && call.bytes + bytes <= bytesMax) {
-      call.bytes += bytes
-      call.waiters.push(waiter)
-      return waiter.promise
+    const call = waiting.get(segment)
+    if (call === undefined || call.bytes + bytes > bytesMax) {
+      waiting.set(segment, { bytes, waiters: [waiter] })
+      if (call !== undefined) void answer(call.waiters)
+      return
     }
-    waiting.set(delivery.segment, { bytes, waiters: [waiter] })
-    if (call !== undefined) void answer(call.waiters)
-    return waiter.promise
+    call.bytes += bytes
+    call.waiters.push(waiter)
+  }
+
+  return (deliveries) => {
+    assert(deliveries.length > 0, 'A round has deliveries')
+    const sending = new Sending(deliveries)
+    deliveries.forEach((delivery, nth) => add({ delivery, sending, nth }))
+    return sending.result.promise
   }
 }
 

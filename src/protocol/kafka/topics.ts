@@ -182,12 +182,21 @@ export interface Routes {
   readonly segments: readonly Omit<PartitionSegment, 'startOffset'>[]
 }
 
+/** The events of one batch for one segment. */
+export interface DeliveredPart {
+  readonly number: number
+  readonly count: number
+  readonly events: Buffer
+  /** Those of them that have no key. */
+  readonly keyless: readonly [count: number, bytes: number]
+}
+
 /** Events from an inbox for one segment. */
 export interface Delivery {
   readonly segment: string
   readonly writerId: string
   /** One for each batch. Their numbers never fall. */
-  readonly parts: readonly { number: number; count: number; events: Buffer; keyless: [number, number] }[]
+  readonly parts: readonly DeliveredPart[]
   /** How long the first has been due. An older node leaves it out. */
   readonly waitedMs?: number
 }
