@@ -151,12 +151,14 @@ export function unknownTopicId(id: string): KafkaError {
 
 /** Wakes those who wait for the next change of something. */
 export class Changes {
-  readonly #listeners = new Set<() => void>()
+  /** It is replaced, not cleared. V8 links a set's tables, so an old one would keep all later listeners until a full collection. */
+  #listeners: Set<() => void> | undefined
 
   /** The listener is called once. Returns a function that removes it. */
   once(listener: () => void): () => void {
+    this.#listeners ??= new Set()
     this.#listeners.add(listener)
-    return () => void this.#listeners.delete(listener)
+    return () => void this.#listeners?.delete(listener)
   }
 
   next(...signals: readonly (AbortSignal | undefined)[]): Promise<void> {
@@ -164,9 +166,9 @@ export class Changes {
   }
 
   notify(): void {
-    if (this.#listeners.size === 0) return
-    const listeners = [...this.#listeners]
-    this.#listeners.clear()
+    const listeners = this.#listeners
+    if (listeners === undefined) return
+    this.#listeners = undefined
     for (const listener of listeners) listener()
   }
 }

@@ -49,6 +49,8 @@ interface Due extends Stored {
   readonly dueAt: number
   readonly sinceMs: number
   kept: Kept | undefined
+  /** Notified when it is delivered, or the inbox is closed. */
+  ended: Changes | undefined
 }
 
 interface Owner {
@@ -117,6 +119,7 @@ export class Inbox {
     log.signal.addEventListener('abort', () => {
       this.#countBytes()
       this.#dropKept()
+      for (let nth = 0; nth < this.#due.length; nth++) this.#due.at(nth)!.ended?.notify()
     })
   }
 
@@ -175,8 +178,11 @@ export class Inbox {
 
   /** Resolves when the batches that are due at the call are durable in their segments. */
   async untilDelivered(signal?: AbortSignal): Promise<void> {
-    const { size } = this.log.state
-    while ((this.#due.next?.number ?? Infinity) <= size) await this.#progress.next(this.log.signal, signal)
+    const last = this.#due.at(this.#due.length - 1)
+    if (last === undefined) return
+    last.ended ??= new Changes()
+    if (!this.log.signal.aborted) await last.ended.next(signal)
+    if (this.#delivered < last.number) throw this.log.signal.reason
   }
 
   /** Copies the producer from the partition's order log, where a switch or a promotion may have left it. It stays there for the next one. */
@@ -270,6 +276,7 @@ export class Inbox {
           dueAt: end,
           sinceMs,
           kept: undefined,
+ended: undefined,
         })
     }
   }
@@ -322,10 +329,11 @@ export class Inbox {
     this.#corruption = undefined
     for (const buffer of buffers) freeUnlessPooled(buffer)
     for (; taken > 0; taken--) {
-      const { number, kept } = this.#due.shift()!
+      const { number, kept, ended } = this.#due.shift()!
       assert(number > this.#delivered, 'Deliveries ascend')
       this.#delivered = number
       kept?.release()
+      ended?.notify()
     }
     this.#progress.notify()
     if (log.isOver) return

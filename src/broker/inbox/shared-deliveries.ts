@@ -65,12 +65,13 @@ export function sharedDeliveries(
   { clock, bytesMax }: { readonly clock: Pick<Clock, 'defer'>; readonly bytesMax: number },
 ): BrokerEnv['deliver'] {
   /** By segment. A flush is scheduled unless this is empty. */
-  const waiting = new Map<string, { bytes: number; readonly waiters: Waiter[] }>()
+  let waiting = new Map<string, { bytes: number; readonly waiters: Waiter[] }>()
 
   function flush(): void {
-    const calls = [...waiting.values()]
-    waiting.clear()
-    for (const { waiters } of calls) void answer(waiters)
+    const calls = waiting
+    // A cleared map would keep its batches until a full collection. See `Changes`.
+    waiting = new Map()
+    for (const { waiters } of calls.values()) void answer(waiters)
   }
 
   async function answer(waiters: readonly Waiter[]): Promise<void> {
