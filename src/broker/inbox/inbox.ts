@@ -276,7 +276,7 @@ export class Inbox {
           dueAt: end,
           sinceMs,
           kept: undefined,
-ended: undefined,
+          ended: undefined,
         })
     }
   }
