@@ -33,7 +33,7 @@ test('hash: a stored key has the hash of its routing key', () => {
   const ascii = fc.string({ maxLength: 1100, size: 'max' }).map((text) => Buffer.from(text))
   const text = fc.string({ unit: 'binary' }).map((one) => Buffer.from(one))
   const binary = fc.uint8Array().map((bytes) => Buffer.from(bytes))
-  fc.assert(
+  return fc.assert(
     fc.property(fc.oneof(ascii, text, binary), (key) => {
       const around = Buffer.concat([Buffer.of(0xff), key, Buffer.of(0xff)])
       strictEqual(routingKeyHashOfBytes(around, 1, 1 + key.length), routingKeyHash(routingKeyOf(key)))

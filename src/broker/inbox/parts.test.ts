@@ -52,5 +52,5 @@ test('parts: each segment gets its events in their order, also after the segment
   }
   const samples = fc.tuple(RECORDS, SEGMENTS, SEGMENTS, fc.boolean(), fc.boolean())
   type Sample = typeof samples extends fc.Arbitrary<infer Value> ? Value : never
-  fc.assert(fc.property(samples, (sample) => check(...sample)))
+  return fc.assert(fc.property(samples, (sample) => check(...sample)))
 })

@@ -110,7 +110,9 @@ test(
   "shared deliveries: a node of an earlier release gets each inbox's events in a call of their own",
   withBroker(async (broker) => {
     await begin(broker)
-    await intercept(broker, async ({ others: _, ...first }, send) => ({ last: (await send(first)).last }))
+    await intercept(broker, async (delivery, send) => ({
+      last: (await send({ ...delivery, others: [] })).last,
+    }))
     deepStrictEqual(await produce(broker, 1), [Code.NONE])
     await requireRounds(broker, 2)
   }),
