@@ -8,6 +8,7 @@ import type { RelayedCaller } from '../../access/caller.ts'
 import { EVERYONE, type FlowHandler } from '../../admission/flow.ts'
 import type { Connection } from '../../base/host.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
+import { free } from '../../base/offload.ts'
 import { Changes } from '../../broker/env.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { ONLY_EVENTS, STREAM_TOKEN_APIS } from '../../protocol/access/stream-token-rights.ts'
@@ -61,6 +62,8 @@ export class KafkaConnection {
   #arrived = 0
   /** What the socket has delivered beyond that. */
   #input = NO_INPUT
+  /** The memory of `#input`, unless that is borrowed from the socket. */
+  #kept: Buffer | undefined
   /** Input that is charged to the `session` pool. */
   #bufferedBytes = 0
   /** Resolves when the responses to all requests that have begun are written. */
@@ -154,7 +157,7 @@ export class KafkaConnection {
   }
 
   #dropInput(): void {
-    this.#input = NO_INPUT
+    this.#keep()
     this.#arriving = this.#length
     // The flow pays for relayed batches until their leaders have them.
     const sending = this.#isBroken ? undefined : this.#relay?.sendingWithoutAcks()
@@ -165,10 +168,20 @@ export class KafkaConnection {
 
   #onData(chunk: Buffer): void {
     const isBorrowed = this.#input.length === 0
-    this.#input = isBorrowed ? chunk : Buffer.concat([this.#input, chunk])
+    if (isBorrowed) this.#input = chunk
+    else this.#keep(this.#input, chunk)
     this.#proceed()
-    if (isBorrowed && this.#input.length > 0) this.#input = Buffer.from(this.#input)
+    if (isBorrowed) this.#keep(this.#input)
     if (this.#input.length > 0) this.session.relayed?.nextRequest.notify()
+  }
+
+  /** Makes a copy of these bytes the input, and frees the previous one. A busy producer would fill the heap with them. */
+  #keep(first: Buffer = NO_INPUT, second: Buffer = NO_INPUT): void {
+    const [before, length] = [this.#kept, first.length + second.length]
+    this.#kept = length === 0 ? undefined : Buffer.allocUnsafeSlow(length)
+    this.#input = this.#kept ?? NO_INPUT
+    second.copy(this.#input, first.copy(this.#input))
+    if (before !== undefined) free(before.buffer)
   }
 
   get #isWaiting(): boolean {
@@ -196,7 +209,8 @@ export class KafkaConnection {
     if (this.#isWaiting || this.#isCongested || flow.isBlocked) return false
     const [input, arriving] = [this.#input, this.#arriving]
     const copied = input.copy(arriving, this.#arrived)
-    this.#input = copied === input.length ? NO_INPUT : input.subarray(copied)
+    if (copied === input.length) this.#keep()
+    else this.#input = input.subarray(copied)
     this.#arrived += copied
     if (this.#arrived === arriving.length) {
       this.#arrived = 0
@@ -223,8 +237,8 @@ export class KafkaConnection {
       )
     }
     flow.mayRelay = relayingCluster(this.session) !== undefined
-    // Its pages take memory only as they are filled.
-    this.#arriving = Buffer.allocUnsafe(length)
+    // Its pages take memory only as they are filled. It is never in Node's pool, so `Charges` can free it.
+    this.#arriving = Buffer.allocUnsafeSlow(length)
   }
 
   async #serve(frame: Buffer): Promise<void> {

@@ -38,6 +38,7 @@ export class Charges {
   readonly #connection: Connection
   readonly #flow: Flow
   readonly #startMs: number
+  readonly #frame: Buffer
   #frameBytes: number
   #elements = 0
   #workBytes = 0
@@ -53,6 +54,7 @@ export class Charges {
     this.#connection = connection
     this.#flow = connection.flow
     this.#startMs = connection.broker.env.host.clock.monotonicMs()
+    this.#frame = frame
     this.#frameBytes = frame.length + OVERHEAD_BYTES
     this.#setRequest(this.#frameBytes, 0)
   }
@@ -67,6 +69,14 @@ export class Charges {
   /** The request only waits for the log. */
   submitted(): void {
     if (!this.#isRelayed) this.#setRequest(this.#waitingBytes, 0)
+  }
+
+  /**
+   * All batches of a Produce are stored, so its frame is freed. That empties each view of it, whatever its size, which shows a
+   * test any later use. After a failure the frame is left to the garbage collector, because abandoned work may still read it.
+   */
+  stored(): void {
+    free(this.#frame.buffer)
   }
 
   /**

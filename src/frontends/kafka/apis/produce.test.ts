@@ -1,9 +1,11 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { Partition } from '../../../broker/partition/partition.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import { batchOf, type NewRecord } from '../../../test-support/kafka/batches.ts'
 import { succeeded } from '../../../test-support/kafka/client.ts'
+import { changed } from '../../../test-support/kafka/compressors.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
 
 const CONFIGS = { 'cleanup.policy': 'compact', 'message.timestamp.before.max.ms': '60000' }
@@ -67,3 +69,24 @@ test(
       strictEqual(await offsetFor(name), -(2 ** 40), name)
   }),
 )
+
+for (const kind of ['topic', 'stream'])
+  test(`produce: the memory of a request is freed once a ${kind} has stored it, but not after a failure`, (t) =>
+    withBroker(async (broker) => {
+      const { client, world } = broker
+      if (kind === 'topic') await broker.createTopic('t', 1)
+      else await broker.store.stream('default/t').create({ metadata: true })
+      const append = t.mock.method(Partition.prototype, 'append')
+      const values = range(0, 6).map((nth) => String(nth).repeat(nth % 2 === 0 ? 10 : 100_000))
+      const topicData = [{ name: 't', partitionData: [{ index: 0, records: batchOf([values[0]!]) }] }]
+      client.send('Produce', 12, { acks: 0, topicData })
+      await Promise.all(values.slice(1).map(async (value) => succeeded(await client.produce('t', [value]))))
+      const refused = changed(batchOf(['no']), (batch) => batch.writeInt32BE(2, 57))
+      strictEqual((await client.produce('t', refused)).errorCode, Code.INVALID_RECORD)
+      await world.sleep(1000)
+      deepStrictEqual(
+        append.mock.calls.map(({ arguments: [batch] }) => batch.length),
+        [...values.map(() => 0), refused.length],
+      )
+      deepStrictEqual(await client.values('t'), values)
+    })())

@@ -75,7 +75,10 @@ export const PRODUCE_APIS: Handlers = {
       const replies = await Promise.all(outcomes.map((outcome) => replyOf(call, outcome, over.signal)))
       timer.cancel()
       const failed = replies.find(({ errorCode }) => errorCode !== undefined)
-      if (failed === undefined) store.appendDurations.record(host.clock.monotonicMs() - receivedMs)
+      if (failed === undefined) {
+        store.appendDurations.record(host.clock.monotonicMs() - receivedMs)
+        call.charges.stored()
+      }
       // A closed connection is the only way to tell such a producer.
       if (acks === 0 && failed !== undefined)
         throw new KafkaError(failed.errorCode as Code, failed.errorMessage!)
