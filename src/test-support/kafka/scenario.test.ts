@@ -34,7 +34,8 @@ for (const [on, scenario] of [
   test(`simulation: Kafka's clients go through the switches of an alias, on a failing ${on}`, async () => {
     const play = (world: World): Promise<Seen> => playKafka(world, on, { switches: true })
     let switches = 0
-    for (let seed = 0; seed < sized(1, 20); seed++)
+    // The faults of a seed can prevent every switch.
+    for (let seed = 0; seed < sized(1, 20) || (switches === 0 && seed < 4); seed++)
       switches += (await simulate(seed, play, { command: `${options.command}-switch` })).value.switches
     ok(switches >= sized(1, 20), `${switches} switches`)
   })
