@@ -62,7 +62,8 @@ type Details =
   | Is<'promoted', { term: number }>
   /** When its tombstones were first compacted, or 0 without any. Only a base's last entry, which has no body, has `dropped`. */
   | Is<'compacted', { tombstoneMs: number; dropped?: Dropped }>
-  | Is<'whole'>
+  /** Only a migration from format 4 leaves a transaction's batch in such an entry. */
+  | Is<'whole', { transaction?: number }>
   | Is<'producers' | 'finished' | 'truncated' | 'inherited' | 'lost'>
 
 /** Where the last tombstone that compaction has dropped has ended: its home's number, and the offset there. */
@@ -71,6 +72,7 @@ export type Dropped = Readonly<Record<'home' | 'to', number>>
 /** By kind, the field that is stored in the header's last slot. */
 const LAST_SLOT: Readonly<Record<number, string | undefined>> = {
   [Kind.run]: 'skipped',
+  [Kind.whole]: 'transaction',
   [Kind.held]: 'transaction',
   [Kind.copied]: 'copiedTo',
   [Kind.snapshot]: 'part',
@@ -120,6 +122,8 @@ export interface EntryBytes {
   readonly name: string
   readonly end: number
   read(from: number, to: number): Promise<Buffer>
+  /** Replaces `entryAt` for an earlier format. */
+  readonly decode?: typeof entryAt
 }
 
 /** It begins with an event's header, so that the archive ends its chunks between entries. */
@@ -165,6 +169,11 @@ export function batchPositionOf(entry: StoredEntry): number {
 /** The offset after the records that the entry takes or copies. */
 export function endOffsetOf(entry: Entry): number {
   return entry.kind === Kind.copied ? entry.copiedTo : entry.offset + entry.count
+}
+
+/** The number of the transaction of an entry's batch, or 0. */
+export function transactionOf(entry: Entry): number {
+  return 'transaction' in entry ? (entry.transaction ?? 0) : 0
 }
 
 /** For an entry whose body has a whole batch. */
@@ -218,9 +227,14 @@ export function entryAt(input: Buffer, at: number, position: number): StoredEntr
     position: position + at,
     end: position + next,
   }
-  const lastSlot = input.readUIntBE(at + 61, 6)
+  const lastSlot = lastSlotAt(input, at)
   if (entry.kind !== Kind.compacted || next > at + ENTRY_HEADER_BYTES) return withLastSlot(entry, lastSlot)
   return { ...entry, kind: entry.kind, tombstoneMs: 0, dropped: { home: lastSlot, to: entry.size } }
+}
+
+/** Only for a decoder. */
+export function lastSlotAt(input: Buffer, at: number): number {
+  return input.readUIntBE(at + 61, 6)
 }
 
 /** Mutates the entry. The formats up to 10 had a flag in the kind's highest bit. */
@@ -232,7 +246,9 @@ function withLastSlot<T extends Pick<Entry, 'kind'>>(entry: T, value: number): T
 
 function lastSlotOf(entry: Details): number {
   const field = LAST_SLOT[entry.kind]
-  return field === undefined ? 0 : ((entry as Record<string, unknown>)[field] as number)
+  return field === undefined
+    ? 0
+    : (((entry as Partial<Record<string, unknown>>)[field] as number | undefined) ?? 0)
 }
 
 export function headOfEntry(entry: Entry, bodyBytes: number): Buffer {
@@ -271,7 +287,7 @@ export async function readEntries(
   }
   const entries: StoredEntry[] = []
   for (let at = 0; at + ENTRY_HEADER_BYTES <= input.length;) {
-    const entry = entryAt(input, at, position)
+    const entry = (log.decode ?? entryAt)(input, at, position)
     at = entry.end - position
     if (at <= input.length) entries.push(entry)
     else if (entry.count > 0) entries.at(-1)!.nextBatchBytes = entry.end - entry.position - ENTRY_HEADER_BYTES

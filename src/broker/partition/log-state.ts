@@ -5,7 +5,7 @@
 import { assert } from '../../base/assert.ts'
 import { type BatchHeader, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import { type Entry, Kind } from './entries.ts'
+import { type Entry, Kind, transactionOf } from './entries.ts'
 import {
   decodeSnapshot,
   encodeSnapshot,
@@ -197,7 +197,7 @@ export abstract class LogState {
     if (header.isTransactional && open === undefined)
       this.open.set(producerId, {
         firstOffset: offset,
-        number: entry.kind === Kind.held ? entry.transaction : 0,
+        number: transactionOf(entry),
       })
     return undefined
   }

@@ -1,6 +1,6 @@
 /** Gives the batches of an old order log their new entries. Only a `split` entry needs bytes of the stream for that. */
 import type { ByteRange } from '../../../base/object-store.ts'
-import { type Entry, Kind, NO_BYTES, type Place } from '../../../broker/partition/entries.ts'
+import { type Entry, Kind, NO_BYTES, type Place, transactionOf } from '../../../broker/partition/entries.ts'
 import { EVENT_HEADER_BYTES } from '../../../protocol/limits.ts'
 import type { Part } from '../image.ts'
 import { type OldEntry, SPLIT } from './old-entries.ts'
@@ -84,7 +84,7 @@ export class Batches {
 export function entryOfBatch(old: OldEntry, body: Buffer, place: Place | undefined): Entry {
   return {
     kind: old.kind === Kind.held ? Kind.held : Kind.whole,
-    transaction: old.kind === Kind.held ? old.transaction : 0,
+    transaction: transactionOf(old),
     offset: old.offset,
     count: old.count,
     size: old.size,

@@ -1,6 +1,14 @@
 /** Reads the order logs of the formats up to 10. Their entries have today's header, and differ in two kinds. */
 import type { ByteRange } from '../../../base/object-store.ts'
-import { type Hole, Kind, NO_BYTES, readPage, type StoredEntry } from '../../../broker/partition/entries.ts'
+import {
+  entryAt,
+  type Hole,
+  Kind,
+  lastSlotAt,
+  NO_BYTES,
+  readPage,
+  type StoredEntry,
+} from '../../../broker/partition/entries.ts'
 import { LogError } from '../../../segment-store/log/durable-log.ts'
 import { eventsIn } from '../../../segment-store/state/attributes.ts'
 import type { Segment } from '../../../segment-store/state/segment.ts'
@@ -12,7 +20,11 @@ export const SPLIT = 2
 const AHEAD = 0x80
 const PAGE_BYTES = 64 * 1024
 
-export type OldEntry = StoredEntry & { readonly isAhead: boolean }
+export type OldEntry = StoredEntry & {
+  readonly isAhead: boolean
+  /** A base of format 4 has entries of the kind whole, with this field of the kind compacted. */
+  readonly tombstoneMs?: number
+}
 
 /** An order log before its conversion. A read of an accepted loss rejects as in a server. */
 export interface OldLog extends Pick<Part, 'read'> {
@@ -48,15 +60,15 @@ export async function* pagesOf(
   let last: StoredEntry | undefined
   for (let position = from; position < log.segment.length; position = last.end) {
     const read = await pageAt(log, position)
-    const page = Array.isArray(read) ? read : [await entryOfHole(log, position, read, last)]
+    const page = Array.isArray(read) ? (read as OldEntry[]) : [await entryOfHole(log, position, read, last)]
     last = page.at(-1)!
-    yield page.map(oldEntryOf)
+    yield page
   }
 }
 
 function pageAt({ segment, read }: OldLog, position: number): Promise<StoredEntry[] | Hole> {
   return readPage(
-    { name: segment.name, end: segment.length, read },
+    { name: segment.name, end: segment.length, read, decode: oldEntryAt },
     position,
     PAGE_BYTES,
     async () => undefined,
@@ -69,12 +81,13 @@ async function entryOfHole(
   position: number,
   { end }: Hole,
   last: StoredEntry | undefined,
-): Promise<StoredEntry> {
+): Promise<OldEntry> {
   const { length, attributes, sparseIndex } = log.segment
   const [next] = end < length ? ((await pageAt(log, end)) as StoredEntry[]) : []
   const offset = last === undefined ? sparseIndex.at(position)!.events : last.offset + last.count
   return {
     kind: Kind.lost,
+    isAhead: false,
     offset,
     count: (next?.offset ?? eventsIn(attributes)) - offset,
     size: last?.size ?? 0,
@@ -94,8 +107,11 @@ export function positionOf({ segment }: OldLog, offset: number): number {
   return Math.max(segment.startOffset, segment.sparseIndex.ofEvent(offset)?.offset ?? 0)
 }
 
-function oldEntryOf(stored: StoredEntry): OldEntry {
-  // A log has millions of entries, and a spread would take longer than all other work on them.
+function oldEntryAt(input: Buffer, at: number, position: number): OldEntry {
+  const stored = entryAt(input, at, position)
   const { kind } = stored
-  return Object.assign(stored, { kind: kind & ~AHEAD, isAhead: (kind & AHEAD) !== 0 }) as OldEntry
+  // A log has millions of entries, and a spread would take longer than all other work on them.
+  const entry = Object.assign(stored, { kind: kind & ~AHEAD, isAhead: (kind & AHEAD) !== 0 }) as OldEntry
+  if (entry.kind === SPLIT) return Object.assign(entry, { transaction: lastSlotAt(input, at) })
+  return entry.kind === Kind.whole ? Object.assign(entry, { tombstoneMs: lastSlotAt(input, at) }) : entry
 }

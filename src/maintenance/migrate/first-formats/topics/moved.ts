@@ -11,6 +11,7 @@ import {
   NO_BYTES,
   referenceTo,
   type StoredEntry,
+  transactionOf,
 } from '../../../../broker/partition/entries.ts'
 import type { PartitionState } from '../../../../broker/partition/state.ts'
 import { growthOfBatch } from '../../../../protocol/kafka/batch-events.ts'
@@ -29,8 +30,10 @@ interface Held extends Pick<StoredEntry, 'position' | 'offset' | 'count'> {
 
 /** The entries of the new base. Without an old one, it only shows that the old events are gone. */
 export async function* convertBase(old: OldSegment | undefined, log: LogWriter): AsyncGenerator<StoredEntry> {
-  for await (const entry of old === undefined ? [] : entriesIn(old))
-    yield log.add({ ...entry, ...log.tail, length: growthOfBatch(entry.body).eventBytes })
+  for await (const { count, tombstoneMs = 0, body, atMs } of old === undefined ? [] : entriesIn(old)) {
+    const length = growthOfBatch(body).eventBytes
+    yield log.add({ kind: Kind.compacted, atMs, count, tombstoneMs, body, ...log.tail, length })
+  }
   yield log.add({ kind: Kind.compacted, atMs: 0, tombstoneMs: 0, body: NO_BYTES })
 }
 
@@ -59,8 +62,7 @@ export async function* convertMoved(
       yield log.add({ kind: Kind.whole, atMs, count, body, ...log.tail, length: eventBytes })
       continue
     }
-    const transaction = kind === Kind.held ? entry.transaction : 0
-    const added = log.add({ kind: Kind.held, atMs, count, transaction, body })
+    const added = log.add({ kind: Kind.held, atMs, count, transaction: transactionOf(entry), body })
     held.push({ position: added.position, offset: added.offset, count, eventBytes })
     yield added
     if (header.isControl) open.delete(header.producerId)
