@@ -5,9 +5,10 @@
 import { orAborted, sleep } from '../base/concurrency/waiting.ts'
 import { headerOf } from '../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
+import type { Segment } from '../segment-store/state/segment.ts'
 import { Kind } from './partition/entries.ts'
 import type { Partition } from './partition/partition.ts'
-import type { PartitionName, Partitions } from './partition/partitions.ts'
+import type { PartitionName, Partitions, Visit } from './partition/partitions.ts'
 import { readBatches } from './partition/reader.ts'
 import { PRODUCERS_PER_ENTRY } from './partition/log-state.ts'
 import type { Inheritance } from './partition/state.ts'
@@ -47,8 +48,8 @@ interface Parts {
 export class Aliases {
   readonly #parts: Parts
   readonly #takingOver = new WeakMap<Partition, Promise<void>>()
-  /** Partitions whose successors have been told to take over. */
-  readonly #announced = new WeakSet<Partition>()
+  /** By order log, the partitions whose successors are being told to take over, and whether they have. */
+  readonly #announced = new WeakMap<Segment, boolean>()
 
   constructor(parts: Parts) {
     this.#parts = parts
@@ -66,22 +67,27 @@ export class Aliases {
    * Rejects like `Partitions.open`, or with UNKNOWN_TOPIC_ID. A set opens only for a write, because reading one member would hide
    * the others.
    */
-  async open(name: ViewName, signal: AbortSignal, use: 'read' | 'write' = 'read'): Promise<View> {
+  async open(
+    name: ViewName,
+    signal: AbortSignal,
+    { isWrite, visit }: { readonly isWrite?: boolean; readonly visit?: Visit } = {},
+  ): Promise<View> {
     const { partitions, topics } = this.#parts
     const { scope, id, left } = name
     if (left !== undefined) {
-      const partition = await partitions.open(name, signal)
+      const partition = await partitions.open(name, signal, visit)
       if (partition.log.topic.id !== left.id) throw unknownTopic(name.topic)
       return this.#viewOf(partition, left.switches, signal)
     }
-    const found = this.find(name)
-    if (found !== undefined) return found
+    // An open partition has its topic's own name, and needs no controller.
+    const own = partitions.isOpen(name) ? await partitions.open(name, signal, visit) : undefined
+    if (own !== undefined && (id ?? own.log.topic.id) === own.log.topic.id) return new View(own)
     for (let topic = await orAborted(topics.find(scope, name.topic, name.partition), signal); ;) {
       if (id !== undefined && topic?.id !== id) throw unknownTopicId(id)
       if (topic === undefined) throw unknownTopic(`${name.topic}-${name.partition}`)
       const { alias } = topic
-      if (alias?.isSet && use === 'read') throw unreadableSet(name.topic)
-      const partition = await partitions.open({ ...name, topic: alias?.topic ?? name.topic }, signal)
+      if (alias?.isSet && !isWrite) throw unreadableSet(name.topic)
+      const partition = await partitions.open({ ...name, topic: alias?.topic ?? name.topic }, signal, visit)
       // The cached topic may have been deleted and created again.
       if (id !== undefined && partition.log.topic.id !== (alias ?? topic).id) throw unknownTopicId(id)
       if (alias === undefined || partition.follower.continuedIn === undefined)
@@ -94,7 +100,7 @@ export class Aliases {
   /** Repeats a write in the new stream if a switch has made it fail. An error would let the producer's next batch overtake. */
   async following<T>(name: ViewName, signal: AbortSignal, work: (view: View) => Promise<T>): Promise<T> {
     for (;;) {
-      const view = this.find(name) ?? (await this.open(name, signal, 'write'))
+      const view = this.find(name) ?? (await this.open(name, signal, { isWrite: true }))
       try {
         return await work(view)
       } catch (error) {
@@ -107,15 +113,32 @@ export class Aliases {
   announceSwitches(): void {
     for (const partition of this.#parts.partitions.all()) {
       const { log, follower } = partition
-      if (follower.continuedIn === undefined || this.#announced.has(partition) || log.isOver || log.isCopy)
+      if (
+        follower.continuedIn === undefined ||
+        this.#announced.has(log.entries.segment) ||
+        log.isOver ||
+        log.isCopy
+      )
         continue
-      this.#announced.add(partition)
+      this.#announced.set(log.entries.segment, false)
       const next = follower.continuedIn
       const announce = (): Promise<unknown> => this.#announce(partition, next).catch(unlessMoving)
       void log.env.tasks
         .run(log.task('switch'), announce)
-        .then((isDone) => isDone || this.#announced.delete(partition))
+        .then((isDone) =>
+          isDone
+            ? this.#announced.set(log.entries.segment, true)
+            : this.#announced.delete(log.entries.segment),
+        )
     }
+  }
+
+  /** Whether `announceSwitches` still needs the partition. */
+  isAnnouncing(partition: Partition): boolean {
+    const { log, follower } = partition
+    return (
+      follower.continuedIn !== undefined && !log.isCopy && this.#announced.get(log.entries.segment) !== true
+    )
   }
 
   readonly calls: SwitchCalls = {

@@ -29,10 +29,11 @@ import { deliveryBytesMax, sharedDeliveries, storeDelivery } from './inbox/share
 import { type LeaderCalls, PartitionLeaders } from './native/leaders.ts'
 import { type MirrorCalls, Mirrors } from './mirrors.ts'
 import { batchedCalls } from './partition/batched-calls.ts'
-import type { Marker } from './partition/partition.ts'
+import { type Bounds, Looks } from './partition/looks.ts'
+import type { Marker, Partition } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
-import type { ViewName } from './partition/view.ts'
+import type { View, ViewName } from './partition/view.ts'
 import { copyCalls, type CopyCalls } from './queues/copies/calls.ts'
 import { eraseJobs } from './queues/erasure.ts'
 import { type HoldCalls, QueueHolds } from './queues/holds.ts'
@@ -150,6 +151,7 @@ export class Broker {
   readonly topics: Topics
   readonly partitions: Partitions
   readonly aliases: Aliases = new Aliases(this)
+  readonly looks: Looks = new Looks(this)
   readonly mirrors: Mirrors = new Mirrors(this)
   readonly leaders: PartitionLeaders = new PartitionLeaders(this)
   readonly keyRefusals: KeyRefusals = new KeyRefusals(this)
@@ -179,14 +181,19 @@ export class Broker {
       ),
     }
     this.env = env
-    this.partitions = new Partitions(env, tasks.signal, (opened) => {
+    const onOpened = (opened: Partition): void => {
       const log = opened.batchLog
+      this.looks.forget(opened)
       void this.mirrors.endInherited(opened)
       // Their commits would succeed without the records in this partition.
       if (log.hasAborted)
         this.abortTransactionsIn(log.topic.scope, log.topic.name).catch((error: unknown) =>
           log.report('aborting', error),
         )
+    }
+    this.partitions = new Partitions(env, tasks.signal, {
+      onOpened,
+      isBusy: (one) => this.aliases.isAnnouncing(one),
     })
     this.topics = this.partitions.topics
     const parts = {
@@ -415,7 +422,8 @@ export class Broker {
 
     endInPartition: async ({ marker, ...name }) => {
       try {
-        await (await this.partitions.open(name)).end(marker)
+        using visit = this.partitions.visit()
+        await (await this.partitions.open(name, undefined, visit)).end(marker)
       } catch (error) {
         if (!isKafkaError(error, Code.UNKNOWN_TOPIC_OR_PARTITION)) throw error
       }
@@ -432,40 +440,59 @@ export class Broker {
         this.env.host.clock,
         { ms: END_OFFSETS.waitMs, code: Code.OFFSET_NOT_AVAILABLE },
         async (signal) => {
-          const view = await this.aliases.open(name, signal)
-          await view.partition.follower.catchUp(signal)
-          await view.partition.log.durable()
-          const { end: offset, first, shift, earlier } = view
-          if (unreadFrom === undefined) return { offset }
-          const from = Math.max(unreadFrom, first) - shift
-          const own = await this.lags.ageFrom(view.partition.log, from)
-          // Unlike `passGaps`, this also covers the gaps that follow unread records.
-          const skipped = view.partition.log.state.skippedBetween(from, until - shift)
-          if (earlier === undefined || unreadFrom >= first) return { offset, skipped, lagMs: own }
-          const before = await this.callLeader('endOffset', { ...earlier, unreadFrom, until: first }, signal)
-          return {
-            offset,
-            skipped: skipped + (before?.skipped ?? 0),
-            lagMs: Math.max(own, before?.lagMs ?? 0),
+          const endOf = async (view: View): Promise<number> => {
+            await view.partition.follower.catchUp(signal)
+            await view.partition.log.durable()
+            return view.end
           }
+          if (unreadFrom === undefined) {
+            // A mirror asks in each round, and a switch must not fail for a lack of memory.
+            using visit = this.partitions.visit()
+            const view = await this.aliases.open(name, signal, { visit })
+            this.partitions.keep(view.partition)
+            return { offset: await endOf(view) }
+          }
+          const withoutLag = ({ end }: Bounds) =>
+            unreadFrom >= end ? { offset: end, skipped: 0, lagMs: 0 } : undefined
+          return this.looks.ask(name, signal, withoutLag, async (view) => {
+            const offset = await endOf(view)
+            const { first, shift, earlier } = view
+            const from = Math.max(unreadFrom, first) - shift
+            const own = await this.lags.ageFrom(view.partition.log, from)
+            // Unlike `passGaps`, this also covers the gaps that follow unread records.
+            const skipped = view.partition.log.state.skippedBetween(from, until - shift)
+            if (earlier === undefined || unreadFrom >= first) return { offset, skipped, lagMs: own }
+            const before = await this.callLeader(
+              'endOffset',
+              { ...earlier, unreadFrom, until: first },
+              signal,
+            )
+            return {
+              offset,
+              skipped: skipped + (before?.skipped ?? 0),
+              lagMs: Math.max(own, before?.lagMs ?? 0),
+            }
+          })
         },
       ),
 
     passGaps: ({ offset, ...name }) =>
-      withTimeout(this.env.host.clock, GAPS, async (signal) => {
-        const view = await this.aliases.open(name, signal)
-        const { partition, first, shift, earlier } = view
-        if (offset < first) {
-          const before = earlier && (await this.callLeader('passGaps', { ...earlier, offset }, signal))
-          if (before === undefined || before.offset < first) return before ?? { offset }
-        }
-        const passed = shift + (await offsetAfterGaps(partition.log, Math.max(offset, first) - shift))
-        if (passed !== view.end || passed === view.shownEnd || name.left !== undefined)
-          return { offset: passed }
-        // It must not be after the end that ListOffsets reports.
-        await partition.follower.catchUp(signal)
-        await partition.log.durable()
-        return { offset: Math.min(passed, view.shownEnd) }
+      withTimeout(this.env.host.clock, GAPS, (signal) => {
+        const atEnd = ({ shownEnd }: Bounds) => (offset === shownEnd ? { offset } : undefined)
+        return this.looks.ask(name, signal, atEnd, async (view) => {
+          const { partition, first, shift, earlier } = view
+          if (offset < first) {
+            const before = earlier && (await this.callLeader('passGaps', { ...earlier, offset }, signal))
+            if (before === undefined || before.offset < first) return before ?? { offset }
+          }
+          const passed = shift + (await offsetAfterGaps(partition.log, Math.max(offset, first) - shift))
+          if (passed !== view.end || passed === view.shownEnd || name.left !== undefined)
+            return { offset: passed }
+          // It must not be after the end that ListOffsets reports.
+          await partition.follower.catchUp(signal)
+          await partition.log.durable()
+          return { offset: Math.min(passed, view.shownEnd) }
+        })
       }),
 
     listGroups: async ({ scope, container, alias }) => {

@@ -44,6 +44,8 @@ export interface BrokerEnv {
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */
   readonly transactionMsMax: number
+  /** See `ServerOptions`. */
+  readonly partitionIdleMs?: number | undefined
   readonly budget: BrokerBudget
   /** The memory for the keys of a compaction. One partition is compacted at a time. */
   readonly compactionBytes: number

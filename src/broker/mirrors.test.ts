@@ -89,6 +89,7 @@ class Scene {
 function withSites(
   play: (scene: Scene) => Promise<void>,
   configs: Topic['configs'] = {},
+  { groups = true, partitionIdleMs }: { groups?: boolean; partitionIdleMs?: number } = {},
 ): () => Promise<void> {
   return async () =>
     void (await simulate(1, async (world) => {
@@ -96,6 +97,7 @@ function withSites(
         settings: (host) => ({
           containers: host === 'eu' ? 2 : 5,
           listen: { kafka: { address: { host, port: 9092 } } },
+          partitionIdleMs,
         }),
       })
       const [eu, us] = [sites.at('eu'), sites.at('us')]
@@ -110,12 +112,35 @@ function withSites(
       })
       await eu.store.site('us').add({ uri: us.uri })
       await us.store.site('eu').add({ uri: eu.uri })
-      await us.store.mirror(STREAM).create({ from: 'eu', groups: true })
+      await us.store.mirror(STREAM).create({ from: 'eu', groups })
       await play(scene)
       for (const event of [...eu.events, ...us.events]) if (isServerFault(event)) throw event.error
       await sites.close()
     }))
 }
+
+test(
+  'mirrored topic: idle partitions close at the mirror, stay closed through a crash, and show later records',
+  withSites(
+    async (scene) => {
+      const { sites } = scene
+      const open = async (): Promise<number> =>
+        [...(await sites.at('us').server.broker()).partitions.all()].length
+      await scene.eu.produce('t', ['1'])
+      await scene.expectEqual()
+      await sites.until(async () => (await open()) === 0, 60_000, 5000)
+      await sites.at('us').crash()
+      await sites.world.sleep(20_000)
+      await Promise.all([scene.connect('eu'), scene.connect('us')])
+      deepStrictEqual([await scene.us.offsetAt('t', -1), await open()], [1, 0])
+      await scene.eu.produce('t', ['2'])
+      await sites.until(async () => (await scene.us.offsetAt('t', -1)) === 2, 10_000)
+      await scene.expectEqual()
+    },
+    {},
+    { groups: false, partitionIdleMs: 15_000 },
+  ),
+)
 
 test(
   'mirrored topic: has the same records and offsets through a scale and a crash, and refuses changes',

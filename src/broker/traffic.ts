@@ -9,6 +9,10 @@ export class TopicTraffic {
   readRecords = 0
   readBytes = 0
 
+  get isEmpty(): boolean {
+    return this.writtenRecords + this.readRecords === 0
+  }
+
   written(records: number, bytes: number): void {
     this.writtenRecords += records
     this.writtenBytes += bytes

@@ -403,6 +403,14 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
   }
 }
 
+/** See `Topic.revision`. */
+export function revisionOf({ truncatedAt, state, continuedIn }: StreamRecord): Pick<Topic, 'revision'> {
+  const isTruncating = state.kind === 'truncating'
+  if (!isTruncating && truncatedAt === undefined && continuedIn === undefined) return {}
+  const head = isTruncating ? state.cut : (truncatedAt ?? [])
+  return { revision: hashedId([isTruncating, continuedIn?.stream, ...head].join()) }
+}
+
 /** Derived, so that a stream has it before it is ever used as a topic. */
 export function idOf({ scope, stream }: StreamName, record: StreamRecord): string {
   return hashedId(`${scope}/${stream}/${record.createdAtMs}/${firstNumber(record)}`)

@@ -29,6 +29,8 @@ export interface ServerOptions extends ControllerSettings {
   readonly capacity?: number | undefined
   /** The limit on memory for streams, writers and tables, in bytes. Default: no limit. */
   readonly stateBytesMax?: number | undefined
+  /** For simulations: how long an unused partition stays open. It must outlast the requests. @internal */
+  readonly partitionIdleMs?: number | undefined
   /** The number of segment containers of a new store. Default: 16. It cannot be changed later. */
   readonly containers?: number | undefined
   /** The name that another process sees when it finds the directory locked. */

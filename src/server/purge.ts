@@ -166,18 +166,7 @@ export class Purges {
 
   async #cleanTopics(signal: AbortSignal): Promise<readonly Obstacle[]> {
     const { partitions } = (await this.#parts.broker()) ?? {}
-    if (partitions === undefined) return []
-    const blocked: Obstacle[] = []
-    // This also opens them.
-    await partitions.clean()
-    for (const { log, cleaner } of partitions.all()) {
-      signal.throwIfAborted()
-      await cleaner.deleteDue(signal).catch((error: Error) => {
-        if (!log.isOver)
-          blocked.push({ kind: 'topic', message: `${log.name} is not cleaned. ${error.message}` })
-      })
-    }
-    return blocked
+    return (await partitions?.deleteDue(signal)) ?? []
   }
 }
 

@@ -69,6 +69,9 @@ export class Cleaner {
   #isCompacting = false
   /** Only the current round of a mirror may still need the entries before this position. */
   #unneededTo = 0
+  /** What the last round has left for the next one. */
+  readonly #left = { drop: false, expiry: false, compaction: false }
+  #hasPurge = false
 
   constructor(log: OrderLog) {
     this.#log = log
@@ -76,6 +79,27 @@ export class Cleaner {
     this.#inLog = new HeadCursor(log, log.entries)
     this.#storedStart = log.state.start
     if (log.topic.hasPendingCut) this.#pendingSinceMs = log.env.host.clock.monotonicMs()
+  }
+
+  /** Call after `run`. Whether the next one would do nothing unless the partition, its topic or the stream's head changes. */
+  get isSettled(): boolean {
+    const { env, limits, state, topic, isCopy } = this.#log
+    if (env.isRescue || env.store.isDiskFull || Object.values(this.#left).includes(true)) return false
+    if (this.#isReplica) return true
+    const waiting =
+      this.#pendingSinceMs ?? this.#held ?? topic.hasPendingCut ?? (isCopy ? undefined : state.deletedTo)
+    return !(limits.isDeleting && waiting !== undefined) && (isCopy || !this.#compactor.isDueSoon)
+  }
+
+  /** Whether only memory may know of a purge that the next `erase` continues. */
+  get isPurging(): boolean {
+    const { state, limits } = this.#log
+    return this.#hasPurge && state.purgeTo !== undefined && limits.compaction !== undefined
+  }
+
+  /** After `trim`, the log start stays until the stream's head passes this event. */
+  get first(): HeadCursor['first'] {
+    return this.#inBase?.first ?? this.#inLog.first
   }
 
   /** Moves the log start to the stream's head, and drops the entries that nothing needs. Resolves when that is durable. */
@@ -258,8 +282,9 @@ export class Cleaner {
       await this.#repeatDeletion()
       await this.#limitSize()
     }
-    if (!log.isCopy && !log.env.store.isDiskFull && (await this.#turns.run(() => this.#compactor.isDue())))
-      await this.#compact()
+    const mayCompact = !log.isCopy && !log.env.store.isDiskFull
+    this.#left.compaction = mayCompact && (await this.#turns.run(() => this.#compactor.isDue()))
+    if (this.#left.compaction) await this.#compact()
     const waitedMs = log.env.host.clock.monotonicMs() - (this.#pendingSinceMs ?? Infinity)
     if (log.limits.isDeleting && waitedMs > PENDING_MS_MAX)
       throw new ControllerError('failed-precondition', `Deleted records still take space. ${PENDING}`)
@@ -280,6 +305,7 @@ export class Cleaner {
     const log = this.#log
     if (log.env.isRescue) return
     log.state.purgeTo = log.visible.end
+    this.#hasPurge = true
     if (log.isCopy) return
     await this.#rounds.run(async () => {
       const end = log.visible.stable
@@ -400,6 +426,7 @@ export class Cleaner {
     const { state, base } = log
     if (this.#inBase?.entries !== base) this.#inBase = base && new HeadCursor(log, base)
     const { copiedTo } = state
+    this.#left.expiry = false
     const isInBase = (await this.#inBase?.advance()) === true
     const hasEvents = isInBase || (await this.#inLog.advance())
     if (!hasEvents) {
@@ -431,6 +458,7 @@ export class Cleaner {
       (count > 0 && offset + count > state.start && container.time.ageOf(atMs) <= limits.retention.ms)
     const kept = await firstEntry(entries, entries.positionOf(state.start), isKept)
     state.start = Math.max(state.start, Math.min(kept?.offset ?? until, until))
+    this.#left.expiry = state.start < until
   }
 
   /** Drops the entries that the base replaces, and those before the offset whose events are before the head. */
@@ -448,7 +476,8 @@ export class Cleaner {
       state.base?.id,
       log.isCopy && log.snapshotAt,
     ].join()
-    if (inputs === this.#checked.drop) return
+    this.#left.drop = inputs !== this.#checked.drop
+    if (!this.#left.drop) return
     let unused = neededFrom
     if (unused > entries.segment.startOffset) {
       const kept = await firstEntry(
@@ -479,7 +508,8 @@ export class Cleaner {
       await this.#assertUnused(position)
     if (cuts.length > 0) await this.#commit(cuts)
     // Over the quota, no write will change the inputs after the mirror is deleted.
-    if (position === wanted && !(isForMirror && isOverQuota)) this.#checked.drop = inputs
+    this.#left.drop = position !== wanted || (isForMirror && isOverQuota)
+    if (!this.#left.drop) this.#checked.drop = inputs
   }
 
   /** After a promotion, other sites have no hold until they rejoin. That chance is not worth refusing a scope's writes. */

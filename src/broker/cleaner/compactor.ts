@@ -37,6 +37,9 @@ export function baseBytesOf({ base }: OrderLog): number {
   return base === undefined ? 0 : base.segment.length - base.segment.startOffset
 }
 
+/** How often a closed partition is opened to see whether compaction has become due. */
+export const RECHECK_MS = 3_600_000
+
 export class Compactor {
   readonly #log: OrderLog
   /** The last entry that was found to be older than `min.compaction.lag.ms`. */
@@ -46,6 +49,17 @@ export class Compactor {
 
   constructor(log: OrderLog) {
     this.#log = log
+  }
+
+  /** Whether time may make it due, and a delay of `RECHECK_MS` would be more than a tenth of a config. */
+  get isDueSoon(): boolean {
+    const { limits, state } = this.#log
+    if (limits.compaction === undefined) return false
+    const { lagMs, segment, tombstoneMs } = limits.compaction
+    const [from, until] = this.#dirtyRange()
+    const waits = from < until ? [lagMs.min, lagMs.max, segment.ms] : []
+    if (state.base?.tombstoneMs !== undefined) waits.push(tombstoneMs)
+    return waits.some((ms) => ms > 0 && ms < 10 * RECHECK_MS)
   }
 
   /** With `isUrgent`, any record that is older than `min.compaction.lag.ms` is reason enough. */

@@ -35,6 +35,11 @@ export class HeadCursor {
     return this.#first?.batchAt ?? this.#position
   }
 
+  /** The first event after the head, as of the last `advance`. */
+  get first(): { readonly segment: bigint; readonly from: number } | undefined {
+    return this.#first
+  }
+
   /** Resolves with whether an entry has events after the head. */
   async advance(): Promise<boolean> {
     const log = this.#log

@@ -18,7 +18,7 @@ import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import type { Leader, LeaderRefusal, Leaders } from '../../segment-store/wire/leaders.ts'
 import { type BrokerEnv, isMoving, isServed, unknownTopic, untilDurable, withTimeout } from '../env.ts'
-import { isNotHere, type PartitionName, type Partitions } from '../partition/partitions.ts'
+import { isNotHere, NoMemoryError, type PartitionName, type Partitions } from '../partition/partitions.ts'
 import { TopicPartition } from '../partition/topic-partition.ts'
 import type { HoldCalls } from '../queues/holds.ts'
 import type { QueueCalls } from '../queues/leader.ts'
@@ -198,7 +198,8 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
           if (env.store.isNode) container.touch()
           return orAborted(untilDurable(container, Code.NOT_LEADER_OR_FOLLOWER), signal).then(() => NOTHING)
         }
-        const partition = await partitions.open(request, signal)
+        using visit = partitions.visit()
+        const partition = await partitions.open(request, signal, visit)
         const { log, follower } = partition
         const open = request.fence && partition.raiseFence(request.fence.admitted)
         const held = partition.held({ drains: request.fence !== undefined })
@@ -314,6 +315,7 @@ function isCorruption(error: unknown): boolean {
 /** Throws an error that it does not know. */
 function refusalOf(error: unknown): LeaderRefusal {
   if (isMoving(error) || isNotHere(error) || isKafkaError(error, READY.code)) return 'retry'
+  if (error instanceof NoMemoryError) return { code: 'memory-full', text: error.message }
   if (isCorruption(error)) return { code: 'data-loss', text: (error as Error).message }
   throw error
 }

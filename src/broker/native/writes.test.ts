@@ -384,7 +384,8 @@ test(
     let refused: Promise<void> | undefined
     leaders.drain = async (...call) => {
       await drain(...call)
-      partitions.find(PARTITION)!.log.close(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'Moved'))
+      const { log } = await partitions.open(PARTITION)
+      log.close(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'Moved'))
       refused = rejects(beginKafka(broker), { code: Code.POLICY_VIOLATION })
       await broker.world.sleep(500)
       await topic.write('late')

@@ -156,7 +156,7 @@ test(
   'kafka follower: a new scaling policy divides the segments inside the partitions',
   withBroker(async (broker) => {
     await streamOf(broker).create({ scaling: { segments: 4 } })
-    await broker.client.offsetAt('t', -1)
+    await broker.client.fetch('t', 0)
     const stream = streamOf(broker)
     await stream.update({ scaling: { segments: 6 } })
     deepStrictEqual(

@@ -91,6 +91,12 @@ export class Follower {
     return visible.end < this.#numberedTo || this.#segments.some(isBehindIn)
   }
 
+  /** The segments whose events may still get offsets. */
+  get unfinished(): bigint[] {
+    const { isCopy, state } = this.#log
+    return (isCopy ? this.#copied : this.#segments).flatMap(({ id }) => (state.finished.has(id) ? [] : id))
+  }
+
   /** All events of earlier epochs have offsets. */
   get epoch(): number {
     return this.isSealed ? Infinity : splitSegmentId(this.#segments[0]!.id).epoch
@@ -275,7 +281,9 @@ export class Follower {
    * Call it before moving the cursor, so that a crash cannot hide the loss.
    */
   #noteLoss(events: number): void {
-    const count = this.#hasJobs ? events : Math.min(events, this.#log.state.end, 1)
+    const { state, snapshotAt } = this.#log
+    // No consumer can have missed what was deleted before the first use.
+    const count = this.#hasJobs ? events : Math.min(events, state.end > 0 || snapshotAt !== undefined ? 1 : 0)
     for (let left = count; left > 0; left -= LOST_PER_ENTRY)
       this.#log.append({ kind: Kind.truncated, count: Math.min(left, LOST_PER_ENTRY) })
   }

@@ -1,9 +1,10 @@
-import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Stream } from '../../index.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { OrderLog } from './order-log.ts'
 
 /** What a lag exporter does. Resolves with the sums of the partitions' first and end offsets. */
 async function monitor({ client }: SimBroker, name: string): Promise<[start: number, end: number]> {
@@ -72,3 +73,50 @@ test(
     deepStrictEqual((await client.request('Metadata', 12, { topics: null })).topics, [])
   }),
 )
+
+test('looks: a monitor gets exact offsets, leaves no partition open, and loads none again while nothing changes', (t) =>
+  withBroker(async (broker) => {
+    const { client, world, server } = broker
+    const { partitions } = await server.broker()
+    const loads = t.mock.method(OrderLog, 'load').mock
+    const expect = async (name: string, offsets: [number, number]): Promise<void> => {
+      deepStrictEqual(await monitor(broker, name), offsets)
+      strictEqual([...partitions.all()].length, 0)
+      await world.sleep(20_000)
+      await monitor(broker, name)
+      loads.resetCalls()
+      await world.sleep(20_000)
+      deepStrictEqual(await monitor(broker, name), offsets)
+      const dirs = await client.request('DescribeLogDirs', 3, { topics: [{ topic: name, partitions: [0] }] })
+      await client.request('DescribeProducers', 0, { topics: [{ name, partitionIndexes: [0] }] })
+      strictEqual(dirs.results[0]!.topics.length, offsets[1] > 0 ? 1 : 0)
+      deepStrictEqual([loads.callCount(), [...partitions.all()].length], [0, 0])
+    }
+    const stream = keyed(broker, 't')
+    await stream.create()
+    await expect('t', [0, 0])
+    strictEqual(loads.callCount(), 0)
+    await stream.writeAll(range(0, 40))
+    await expect('t', [0, 40])
+    const { tail } = await stream.info()
+    await stream.scale(2)
+    await stream.writeAll(range(0, 30))
+    await expect('t', [0, 70])
+    await stream.truncate(tail)
+    await expect('t', [40, 70])
+  })())
+
+test("looks: the metrics measure an idle group's lag without keeping its partitions open", (t) =>
+  withBroker(async (broker) => {
+    const own = await broker.server.broker()
+    await keyed(broker, 't').writeAll(range(0, 40))
+    const controller = broker.server.connectController()
+    await controller.createKafkaGroup({ scope: 'default', group: 'g', topic: 't', to: 'tail' })
+    const lag = async (): Promise<number> =>
+      (await own.describeGroup('default', 'g')).offsets.reduce((sum, one) => sum + one.lag!, 0)
+    const loads = t.mock.method(OrderLog, 'load').mock
+    deepStrictEqual([await lag(), loads.callCount()], [0, 0])
+    await keyed(broker, 't').writeAll(range(0, 5))
+    deepStrictEqual([await lag(), [...own.partitions.all()].length], [5, 0])
+    ok(loads.callCount() > 0)
+  })())

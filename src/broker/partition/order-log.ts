@@ -40,6 +40,7 @@ import { PartitionState } from './state.ts'
 
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
+const REST_SNAPSHOT_BYTES = 16 * 1024
 /** The time between snapshots for mirrors. `max` applies while a snapshot would be large beside the new entries. */
 const MIRROR_SNAPSHOT_MS = { min: 60_000, max: 3_600_000 }
 
@@ -204,6 +205,14 @@ export abstract class BatchLog<State extends LogState = LogState> {
     const isCheap = this.position - end >= 8 * (end - (this.snapshotAt ?? 0))
     if (this.env.host.clock.monotonicMs() - atMs >= MIRROR_SNAPSHOT_MS[isCheap ? 'min' : 'max'])
       this.snapshot()
+  }
+
+  /** Keeps the replay short when the partition opens again. One that `isUsed` always has a snapshot, which shows that it had clients. */
+  snapshotBeforeRest({ isUsed = false }: { readonly isUsed?: boolean } = {}): void {
+    const { end } = this.#lastSnapshot
+    if (this.isCopy || !this.env.store.takesSmallChanges) return
+    const isLong = this.position - end >= Math.max(REST_SNAPSHOT_BYTES, end - (this.snapshotAt ?? 0))
+    if (isLong || (isUsed && this.state.end === 0 && this.snapshotAt === undefined)) this.snapshot()
   }
 
   durable(): Promise<void> {

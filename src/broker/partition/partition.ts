@@ -97,6 +97,8 @@ export abstract class Partition<Checked = unknown> {
   readonly cleaner: Cleaner
   /** `Partitions` replaces it with that of the topic. */
   traffic: TopicTraffic = new TopicTraffic()
+  /** When it was last used, in monotonic time. It is undefined while it has only been visited, and -Infinity once the cleaner has it. */
+  usedMs: number | undefined
   protected abstract readonly fence: Fence
   readonly #leavingLostHistory = new CoalescedRuns(() => this.#leaveLostHistory())
   /** The era in which the stream is known to have left the lost history. */
@@ -119,6 +121,18 @@ export abstract class Partition<Checked = unknown> {
   /** The log that takes the producers' batches, and so has their sequences and transactions. */
   get batchLog(): BatchLog {
     return this.log
+  }
+
+  /** Whether it must stay open without requests. It would only report a byte stream again each time. */
+  get isBusy(): boolean {
+    const { log, follower, cleaner } = this
+    const { all = [], dormant = [] } = log.topic.queues ?? {}
+    if (all.length + dormant.length > 0 || follower.problem !== undefined || cleaner.isPurging) return true
+    if (log.isCopy) return false
+    const { from, to } = this.held({ drains: false })
+    // After a switch, the successor carries the held batches over.
+    const holds = from < to && !(log.isTopic && follower.continuedIn !== undefined)
+    return holds || log.state.open.size > 0 || log.state.hasForeignStart === true
   }
 
   /** Call once, before any other use. */

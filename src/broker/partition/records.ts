@@ -5,6 +5,7 @@ import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { From, PartitionOffsets } from '../../protocol/kafka/service.ts'
 import type { Aliases } from '../aliases.ts'
 import { type BrokerEnv, withTimeout } from '../env.ts'
+import type { Bounds, Looks } from './looks.ts'
 import type { PartitionName } from './partitions.ts'
 import { findByTime, type Found, readBatches } from './reader.ts'
 import type { LeaderCall, View, ViewName } from './view.ts'
@@ -52,6 +53,7 @@ export interface RecordCalls {
 export interface RecordsBroker {
   readonly env: BrokerEnv
   readonly aliases: Aliases
+  readonly looks: Looks
   readonly callLeader: LeaderCall<RecordCalls>
 }
 
@@ -60,19 +62,35 @@ export function recordCalls(broker: RecordsBroker): RecordCalls {
     withTimeout(broker.env.host.clock, READY, async (signal) =>
       work(await broker.aliases.open(name, signal), signal),
     )
+  const looking = <T>(
+    name: ViewName,
+    fromBounds: (bounds: Bounds) => T | undefined,
+    work: (view: View, signal: AbortSignal) => Promise<T>,
+  ): Promise<T> =>
+    withTimeout(broker.env.host.clock, READY, (signal) =>
+      broker.looks.ask(name, signal, fromBounds, (view) => work(view, signal)),
+    )
   return {
     offsetsOf: (name) =>
-      using(name, async (view, signal) => {
-        const start = await offsetOf(broker, view, 'head', signal)
-        const stable = await offsetOf(broker, view, 'tail', signal)
-        return { partition: name.partition, start, stable, end: Math.max(stable, view.end) }
-      }),
+      looking(
+        name,
+        ({ start, end }) => ({ partition: name.partition, start, stable: end, end }),
+        async (view, signal) => {
+          const start = await offsetOf(broker, view, 'head', signal)
+          const stable = await offsetOf(broker, view, 'tail', signal)
+          return { partition: name.partition, start, stable, end: Math.max(stable, view.end) }
+        },
+      ),
 
     findOffset: (request) =>
-      using(request, async (view, signal) => {
-        const offset = await offsetOf(broker, view, request.from, signal)
-        return { offset, stable: Math.max(offset, view.stable) }
-      }),
+      looking(
+        request,
+        () => undefined,
+        async (view, signal) => {
+          const offset = await offsetOf(broker, view, request.from, signal)
+          return { offset, stable: Math.max(offset, view.stable) }
+        },
+      ),
 
     appendBatch: (request) =>
       withTimeout(broker.env.host.clock, READY, (signal) =>
@@ -107,8 +125,10 @@ export function recordCalls(broker: RecordsBroker): RecordCalls {
       }),
 
     offsetAt: (request) =>
-      using(request, (view, signal) =>
-        offsetAt(broker, view, request.timestamp, { isCommitted: true, signal }),
+      looking(
+        request,
+        (bounds) => offsetIn(bounds, request.timestamp),
+        (view, signal) => offsetAt(broker, view, request.timestamp, { isCommitted: true, signal }),
       ),
 
     readStable: (request) => using(request, (view) => readStable(broker, view, request)),
@@ -144,6 +164,13 @@ export async function offsetAt(
   if (record === undefined || record.timestamp <= (before?.timestamp ?? -Infinity))
     return before ?? { offset: -1, timestamp: -1 }
   return { offset: record.offset + shift, timestamp: record.timestamp }
+}
+
+/** Like `offsetAt`. Undefined if that takes a search. */
+export function offsetIn({ start, end }: Bounds, timestamp: number): Found | undefined {
+  if (timestamp === TIMESTAMP.latest) return { offset: end, timestamp: -1 }
+  if (timestamp === TIMESTAMP.earliest) return { offset: start, timestamp: -1 }
+  return start === end && timestamp >= TIMESTAMP.max ? { offset: -1, timestamp: -1 } : undefined
 }
 
 export async function offsetOf(

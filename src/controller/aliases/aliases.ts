@@ -78,7 +78,7 @@ export class Aliases {
       await this.#findBare(change)
       for (const untilMs = clock.monotonicMs() + PREPARED_WAIT_MS; ;) {
         const alias = await this.#change(change, (open, record) => this.#switch(open, record, change))
-        if (alias.target === change.target) return alias
+        if (alias.target === change.target) return this.#wakeOld(change.scope, alias).then(() => alias)
         const old = { scope: change.scope, stream: alias.target }
         await barrier.untilNonePrepared(old, untilMs)
         const refusal = barrier.refusalIfPrepared(old, `switch the alias ${old.scope}/${change.alias}`)
@@ -341,6 +341,15 @@ export class Aliases {
     const record = await streams.read(open!, before.target)
     if (record !== undefined && record.mirror === undefined && awaitsBare(record))
       await catchUp({ scope, stream: before.target }, record)
+  }
+
+  /** Idle partitions are closed, and must hand over before their stream is deleted. If this fails, their leaders notice the switch later. */
+  async #wakeOld(scope: string, alias: AliasInfo): Promise<void> {
+    const { scopes, streams, catchUp } = this.#parts
+    const [open, stream] = [await scopes.open(scope), alias.streams.at(-2)]
+    const record = open && stream !== undefined ? await streams.read(open, stream) : undefined
+    if (record?.topic?.layout !== undefined)
+      await catchUp({ scope, stream: stream! }, record).catch(() => undefined)
   }
 
   /** Leaves the alias as it is while its target has a prepared transaction. */

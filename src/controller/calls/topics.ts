@@ -71,6 +71,7 @@ import {
   hasEarlierLayout,
   idOf,
   rescaled,
+  revisionOf,
   segmentsByPartition,
   topicOf,
   withBareKept,
@@ -152,6 +153,7 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
       const record = await streams.read(open, stream)
       const question = (known: StreamRecord): Topic => ({
         ...topicOf({ scope, stream }, known),
+        ...revisionOf(known),
         isCut: bordersInForce(known).length > 0,
         ...(isElastic(known) && { isElastic: true }),
       })

@@ -301,11 +301,11 @@ test(
       await broker.restart()
       await broker.createTopic('live')
       await broker.client.produce('live', ['one'])
-      await broker.client.offsetAt('old', -1)
-      world.bucket('s3://archive').conditions.delayMs = 40_000
       const { source } = (
         await (await broker.server.broker()).partitions.open({ scope: 'default', topic: 'old', partition: 0 })
       ).log
+      await broker.client.offsetAt('old', -1)
+      world.bucket('s3://archive').conditions.delayMs = 40_000
       const reads = mock.method(source, 'read')
       for (let nth = 0; nth < 24; nth++) (await broker.connect()).fetch('old', 0).catch(() => undefined)
       await world.sleep(200)

@@ -102,6 +102,8 @@ export interface Topic extends StreamName {
   readonly isCut?: boolean
   /** Only from `describe`: the stream has metadata and scales automatically. */
   readonly isElastic?: true
+  /** Only from `describe`: it changes when a truncation begins or ends, and at a switch to another stream. Absent before those. */
+  readonly revision?: string
   /** By index. Until they are fixed, these are what Kafka's first use would give the stream. */
   readonly partitions: readonly PartitionRange[]
   /** The configs that differ from the defaults. `retention.ms` is the stream's retention policy. */

@@ -68,6 +68,9 @@ export const HIDDEN_TO = 'millrace-hiddent'
 /** Millrace's own: set on an order log while its partition is drained for a seal, for growth or for a hand-over. See docs/formats/kafka.md. */
 export const DRAINING = 'millrace-drained'
 
+/** Millrace's own, on an order log: a hash of the state in which its partition last had no work. See docs/formats/kafka.md. */
+export const RESTED = 'millrace-resting'
+
 /**
  * Millrace's own: odd while the controller decides whether the stream expires. Writers must retry meanwhile. It never
  * falls, so a late request of an earlier controller changes nothing.

@@ -134,7 +134,7 @@ test("failing tasks: Kafka's cleaner and follower are reported, and clear on an 
   withBroker(async ({ world, server, store, client, events }) => {
     const stream = store.stream('default/t', { key: null })
     await stream.write(1)
-    await client.offsetAt('t', -1)
+    await client.values('t')
     t.mock.method(Cleaner.prototype, 'run', broken)
     t.mock.method(Source.prototype, 'state', broken)
     await stream.write(2)

@@ -179,6 +179,7 @@ function lazyBroker(
           findUser: (user: UserReference) => access?.findUser(user),
         },
         transactionMsMax,
+        partitionIdleMs: options.partitionIdleMs,
         budget: admission.budget.broker,
         compactionBytes: admission.budget.compaction,
         isRescue: options.rescue,

@@ -300,7 +300,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   ],
   'Memory and connections': [
     gauge('resident_bytes', SERVER, 'Resident memory of the process', () => process.memoryUsage.rss()),
-    gauge('state_bytes', SERVER, 'Estimated memory for streams, writers and tables', (s) => s.server.store.stateMemory.bytes),
+    gauge('state_bytes', SERVER, 'Estimated memory for streams, writers, tables and open partitions', (s) => s.server.store.stateMemory.bytes),
     gauge('state_bytes_max', SERVER, 'Limit of state_bytes, above which creation fails; one scope may use three quarters', (s) => s.server.store.stateMemory.bytesMax),
     gauge('idempotency_key_bytes', KEYS, "Estimated memory for the scope's idempotency keys; from the controller's node", (k) => k.bytes),
     gauge('idempotency_key_usage_ratio', KEYS, "The used part of the scope's share of that memory, or of an issuer's if higher. At 1, new keys are refused", (k) => k.used),

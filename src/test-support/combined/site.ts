@@ -70,7 +70,14 @@ export class Site extends SimSite {
     const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } }, ...(hasUsers && { logins }) }
     const url = settings.database === undefined || hasBucket ? `s3://${name}` : settings.database
     const archive = { url, chunkBytes: 16 * 1024 }
-    super(world, name, { ...settings, listen, ...((hasArchive || hasBucket) && { archive }) }, isCluster)
+    // Runs are too short for partitions to close at the usual time.
+    const partitionIdleMs = Number(world.seed) % 2 === 0 ? 15_000 : undefined
+    super(
+      world,
+      name,
+      { ...settings, listen, partitionIdleMs, ...((hasArchive || hasBucket) && { archive }) },
+      isCluster,
+    )
     this.isCluster = isCluster
     this.#usersOf = usersOf
     this.kafka = new Kafka(world.node(`${name}-client`).host, this.machines, {

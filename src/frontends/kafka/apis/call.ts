@@ -18,6 +18,7 @@ import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { LogError } from '../../../segment-store/log/durable-log.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
+import type { Bounds } from '../../../broker/partition/looks.ts'
 import type { View } from '../../../broker/partition/view.ts'
 import {
   type BrokerAddress,
@@ -235,6 +236,26 @@ export class Call extends Rights {
     const view = await this.broker.aliases.open(name, signal)
     this.requireOnStream(topic, view.partition.log.topic.stream)
     return view
+  }
+
+  /** Like `open`, for a question that leaves no partition open. `work` runs unless `fromBounds` has the answer. See `Looks`. */
+  async look<T>(
+    { topic, partition, signal }: { topic: string; partition: number; signal: AbortSignal },
+    fromBounds: (bounds: Bounds) => T | undefined,
+    work: (view: View) => Promise<T>,
+  ): Promise<T> {
+    await orAborted(this.requireOnTopic(topic), signal)
+    const name = { scope: this.scope, topic, partition, ifFixed: !this.mayFixPartitions(topic) }
+    const allowed = <R>(stream: string, answer: () => R): R => {
+      this.requireOnStream(topic, stream)
+      return answer()
+    }
+    return this.broker.looks.ask(
+      name,
+      signal,
+      (bounds) => allowed(bounds.stream, () => fromBounds(bounds)),
+      (view) => allowed(view.partition.log.topic.stream, () => work(view)),
+    )
   }
 
   /** Returns `throttle_time_ms`. The response goes out at once, and the connection waits afterwards (KIP-219). */

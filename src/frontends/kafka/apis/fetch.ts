@@ -5,8 +5,9 @@ import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.t
 import { isRepeated } from '../../../protocol/kafka/repeats.ts'
 import { isSwitchedAway } from '../../../broker/aliases.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
+import type { Bounds } from '../../../broker/partition/looks.ts'
 import { readBatches } from '../../../broker/partition/reader.ts'
-import { offsetAt, readStable, TIMESTAMP } from '../../../broker/partition/records.ts'
+import { offsetAt, offsetIn, readStable, TIMESTAMP } from '../../../broker/partition/records.ts'
 import type { Base } from '../../../broker/partition/snapshot.ts'
 import type { View } from '../../../broker/partition/view.ts'
 import type { Call, Handlers, Reply } from './call.ts'
@@ -175,22 +176,25 @@ export const FETCH_APIS: Handlers = {
       if (isRepeated(asked)) return { partitionIndex, errorCode: Code.INVALID_REQUEST }
       const isLocal = asked.timestamp === EARLIEST_LOCAL.timestamp && call.version >= EARLIEST_LOCAL.from
       const timestamp = isLocal ? TIMESTAMP.earliest : asked.timestamp
+      const fromBounds = (bounds: Bounds) =>
+        offsetIn(timestamp === TIMESTAMP.latest ? { ...bounds, end: bounds.shownEnd } : bounds, timestamp)
       try {
-        const found = await call.withTimeout({ ms: OPEN_MS, code: notYet }, async (signal) => {
-          const view = await call.open(topic, partitionIndex, signal)
-          if (timestamp !== TIMESTAMP.earliest && isMirroredStream(view)) {
-            const { log, follower } = view.partition
-            const isBehind = await orAborted(follower.backlogOfCopy(), signal)
-            while (isBehind()) await log.changes.next(log.signal, signal)
-          }
-          const at = await offsetAt(broker, view, timestamp, {
-            isCommitted: isolationLevel === READ_COMMITTED,
-            signal,
-          })
-          return timestamp === TIMESTAMP.latest && at.offset === view.end
-            ? { ...at, offset: view.shownEnd }
-            : at
-        })
+        const found = await call.withTimeout({ ms: OPEN_MS, code: notYet }, (signal) =>
+          call.look({ topic, partition: partitionIndex, signal }, fromBounds, async (view) => {
+            if (timestamp !== TIMESTAMP.earliest && isMirroredStream(view)) {
+              const { log, follower } = view.partition
+              const isBehind = await orAborted(follower.backlogOfCopy(), signal)
+              while (isBehind()) await log.changes.next(log.signal, signal)
+            }
+            const at = await offsetAt(broker, view, timestamp, {
+              isCommitted: isolationLevel === READ_COMMITTED,
+              signal,
+            })
+            return timestamp === TIMESTAMP.latest && at.offset === view.end
+              ? { ...at, offset: view.shownEnd }
+              : at
+          }),
+        )
         return { partitionIndex, ...found }
       } catch (error) {
         if (isKafkaError(error, Code.OFFSET_NOT_AVAILABLE)) return { partitionIndex, errorCode: notYet }

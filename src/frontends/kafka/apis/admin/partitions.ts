@@ -1,6 +1,7 @@
 /** The administrative APIs that a partition's leader answers. */
 import { orAborted } from '../../../../base/concurrency/waiting.ts'
 import { Code, isKafkaError, KafkaError } from '../../../../protocol/kafka/errors.ts'
+import type { View } from '../../../../broker/partition/view.ts'
 import type { Handlers } from '../call.ts'
 import { aliasRefusal } from './outcome.ts'
 
@@ -53,43 +54,48 @@ export const PARTITION_APIS: Handlers = {
     return { topics: replies }
   },
 
-  /** Lists the partitions that this broker leads and that Kafka's clients have used. It opens none, as that reads the stream. */
+  /** Lists the partitions that this broker leads and that have an order log. It makes none, as that reads the stream. */
   async DescribeLogDirs({ topics: asked }, call) {
-    const wanted = asked && new Map(asked.map(({ topic, partitions }) => [topic, new Set(partitions)]))
-    const listed = [...call.broker.partitions.all()].filter(
-      ({ log: { topic, index, isOver } }) =>
-        !isOver &&
-        topic.scope === call.scope &&
-        (wanted === null || wanted.get(topic.name)?.has(index) === true) &&
-        call.may('topic', topic.name),
-    )
-    const byTopic = Map.groupBy(listed, ({ log }) => log.topic.name)
-    const topics = await call.map([...byTopic], async ([name, some]) => {
-      const sizes = some.map(({ log, cleaner }) =>
-        cleaner.size().then(
-          (partitionSize) => [{ partitionIndex: log.index, partitionSize }],
+    const { broker, scope } = call
+    const { partitions } = broker
+    const wanted = asked && new Map(asked.map(({ topic, partitions: all }) => [topic, new Set(all)]))
+    const names = partitions
+      .namesIn(scope)
+      .filter((name) => wanted?.has(name) !== false && call.may('topic', name))
+    const measure = (topic: string, partition: number) =>
+      call
+        .withTimeout({ ms: WAIT_MS.max, code: Code.REQUEST_TIMED_OUT }, (signal) =>
+          call.look(
+            { topic, partition, signal },
+            ({ size }) => size,
+            (view) => view.partition.cleaner.size(),
+          ),
+        )
+        .then(
+          (partitionSize) => [{ partitionIndex: partition, partitionSize }],
           (error: unknown) => {
-            log.report('measuring', error)
+            call.failure(error, Code.NOT_LEADER_OR_FOLLOWER)
             return []
           },
-        ),
-      )
-      return { name, partitions: (await Promise.all(sizes)).flat() }
+        )
+    const topics = await call.map(names.toSorted(), async (name) => {
+      const topic = await broker.topics.findPromptly(scope, name).catch(() => undefined)
+      const own = topic === undefined || topic.alias !== undefined ? [] : partitions.localOf(topic)
+      const listed = own.filter((index) => wanted?.get(name)!.has(index) !== false)
+      return { name, partitions: (await call.mapAll(listed, (index) => measure(name, index))).flat() }
     })
-    return { results: [{ logDir: LOG_DIR, topics }] }
+    return { results: [{ logDir: LOG_DIR, topics: topics.filter((topic) => topic.partitions.length > 0) }] }
   },
 
   /** KIP-664. */
   async DescribeProducers({ topics }, call) {
     const { broker } = call
     const timeout = { ms: WAIT_MS.max, code: Code.REQUEST_TIMED_OUT }
-    const describe = async (topic: string, partition: number, signal: AbortSignal) => {
-      const view = await call.open(topic, partition, signal).catch(unlessNotFixed)
-      if (view === undefined) return { activeProducers: [], errorMessage: null }
+    const producersOf = async (view: View) => {
       const { batchLog, log } = view.partition
       const { state } = batchLog
       const isInbox = batchLog !== log
-      const activeProducers = Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
+      return Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
         const [sequence = 0, count = 0, , timestamp] = batches.at(-1) ?? []
         const open = state.open.get(producerId)
         return {
@@ -101,7 +107,16 @@ export const PARTITION_APIS: Handlers = {
           currentTxnStartOffset: open === undefined ? -1 : isInbox ? view.end : open.firstOffset + view.shift,
         }
       })
-      return { activeProducers, errorMessage: null }
+    }
+    const describe = async (topic: string, partition: number, signal: AbortSignal) => {
+      const producers = await call
+        .look(
+          { topic, partition, signal },
+          ({ hasProducers }) => (hasProducers ? undefined : []),
+          producersOf,
+        )
+        .catch(unlessNotFixed)
+      return { activeProducers: producers ?? [], errorMessage: null }
     }
     const replies = await call.map(topics, async ({ name, partitionIndexes }) => {
       const described = await call.mapAll(partitionIndexes, async (partitionIndex) => ({
