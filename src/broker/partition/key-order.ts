@@ -130,13 +130,13 @@ export class KeyOrder {
   }
 }
 
-/** The first key of the batch that matches. `nth` is the record's offset within the batch. */
+/** The first key of the batch that matches. `nth` is the record's offset within the batch. `matches` must not keep its key. */
 export function findKey(batch: Buffer, matches: (key: Buffer, nth: number) => boolean): Buffer | undefined {
-  for (const records = new Records(batch); records.next();) {
+  for (const records = Records.borrowing(batch); records.next();) {
     const { input, keyAt, keyLength, offsetDelta } = records
     if (keyLength < 0) continue
     const key = input.subarray(keyAt, keyAt + keyLength)
-    if (matches(key, offsetDelta)) return key
+    if (matches(key, offsetDelta)) return Buffer.from(key)
   }
   return undefined
 }

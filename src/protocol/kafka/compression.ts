@@ -133,11 +133,11 @@ function snappyBlock(end: number, to: number): number {
   let at = INPUT_AT
   let expected = to
   for (let byte = 0x80, factor = 1; byte >= 0x80; factor *= 128) {
-    byte = WORK[at++]!
+    byte = VIEW.getUint8(at++)
     expected += (byte & 0x7f) * factor
   }
   while (at < end) {
-    const tag = WORK[at++]!
+    const tag = VIEW.getUint8(at++)
     const kind = tag & 3
     const high = tag >> 2
     if (kind === 0) {
@@ -172,16 +172,16 @@ function unlz4(input: Buffer): number {
 
 function lz4Block(end: number, to: number): number {
   for (let at = INPUT_AT; at < end;) {
-    const token = WORK[at++]!
+    const token = VIEW.getUint8(at++)
     let length = token >> 4
-    if (length === 15) for (let byte = 255; byte === 255; length += byte) byte = WORK[at++]!
+    if (length === 15) for (let byte = 255; byte === 255; length += byte) byte = VIEW.getUint8(at++)
     to = literals(at, end, to, length)
     at += length
     if (at === end) break
     const distance = VIEW.getUint16(at, true)
     at += 2
     length = token & 15
-    if (length === 15) for (let byte = 255; byte === 255; length += byte) byte = WORK[at++]!
+    if (length === 15) for (let byte = 255; byte === 255; length += byte) byte = VIEW.getUint8(at++)
     if (at > end) throw new Error('A match exceeds its block')
     to = match(distance, to, 4 + length)
   }
