@@ -18,6 +18,7 @@ import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import type { Leader, LeaderRefusal, Leaders } from '../../segment-store/wire/leaders.ts'
 import { type BrokerEnv, isMoving, isServed, unknownTopic, untilDurable, withTimeout } from '../env.ts'
+import { WAKING_MS } from '../partition/follower.ts'
 import { isNotHere, NoMemoryError, type PartitionName, type Partitions } from '../partition/partitions.ts'
 import { TopicPartition } from '../partition/topic-partition.ts'
 import type { HoldCalls } from '../queues/holds.ts'
@@ -136,14 +137,21 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   countJobs(topic: Topic): Promise<void> {
     const broker = this.#parts
     const { host, tasks } = broker.env
-    const name = { scope: topic.scope, topic: topic.name, version: topic.queues!.version }
+    const hasQueues = (topic.queues?.all.length ?? 0) > 0
+    const name = {
+      scope: topic.scope,
+      topic: topic.name,
+      version: hasQueues ? topic.queues!.version : undefined,
+    }
+    // A partition that has moved has no follower that rests.
+    const isRetried = (error: unknown): boolean => hasQueues && isMoving(error)
     const ask = async (partition: number, over: AbortSignal): Promise<void> => {
       const { id } = broker.partitions.containerOf(topic, partition)
       const backoff = new Backoff(host)
-      while (await broker.call(id, 'countJobs', { ...name, partition }, over).then(() => false, isMoving))
+      while (await broker.call(id, 'countJobs', { ...name, partition }, over).then(() => false, isRetried))
         await backoff.wait(over)
     }
-    return within(host.clock, COUNT_MS, (over) =>
+    return within(host.clock, hasQueues ? COUNT_MS : WAKING_MS, (over) =>
       orAborted(
         mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (one) => ask(one, over)),
         tasks.signal,

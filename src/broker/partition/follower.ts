@@ -1,9 +1,12 @@
 /**
  * Gives offsets to the events in a partition's segments. It reads only durable bytes, and finishes a
  * segment before it begins its successors, so each routing key keeps its order.
+ *
+ * While nobody waits for offsets, it rests, so that one entry numbers many appends. It still numbers them while they are in the
+ * cache, because a later consumer would have to read them from the disk twice.
  */
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
-import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { Backoff, nextLoopIteration, orAborted, sleep, within } from '../../base/concurrency/waiting.ts'
 import { GAP_OFFSETS } from '../../protocol/era.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import {
@@ -20,12 +23,18 @@ import { countEventsBefore } from '../loss/event-counts.ts'
 import { Kind } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 import { bodyOfPicks, pickerOf } from './picks.ts'
-import { type Scan, scanAt } from './scans.ts'
+import { RUN_BYTES_MAX, type Scan, scanAt } from './scans.ts'
 
 /** The offsets of one entry must fit into a batch. */
 const LOST_PER_ENTRY = 2 ** 29
 /** So many runs of a backlog get their offsets in one loop iteration, and so in one write to the log. */
 const RUNS_AT_ONCE = 4
+/** The longest rest. A run has only the events of about a second, so a longer one would save no entry. */
+const REST_MS = 1000
+/** A consumer's next request is expected within this time. */
+const RETURN_MS = 10_000
+/** How long the caller that ends a rest waits for the offsets. */
+export const WAKING_MS = 1000
 const RETRY = { delayMsMin: 50, delayMsMax: 10_000, growth: 2 }
 
 /** `length` bytes of a segment. They have `events`, of which the partition takes `count`, with so many `bytes`. */
@@ -65,6 +74,12 @@ export class Follower {
   /** The end of the last run, which may not be durable yet. */
   #numberedTo = 0
   #runs = 0
+  /** Ends the rests. */
+  readonly #wanted = new Changes()
+  #wantedUntilMs = -Infinity
+  /** The calls of `catchUp` that are running, and the segments in which it rests. */
+  #catchingUp = 0
+  #resting = 0
   #home: { readonly id: bigint; readonly segment: Segment } | undefined
 
   constructor(log: OrderLog) {
@@ -114,10 +129,34 @@ export class Follower {
     return this.#segments.length === 0
   }
 
+  /** Call for a consumer that waits up to `ms` for records. See `endRest` for the result. */
+  expectConsumer(ms: number): Promise<void> | undefined {
+    const nowMs = this.#log.env.host.clock.monotonicMs()
+    this.#wantedUntilMs = Math.max(this.#wantedUntilMs, nowMs + ms + RETURN_MS)
+    return this.endRest()
+  }
+
+  /** Undefined unless it rests. Resolves when the events that have gathered are visible, or when that takes too long. */
+  endRest(): Promise<void> | undefined {
+    if (this.#resting === 0) return undefined
+    const log = this.#log
+    return within(log.env.host.clock, WAKING_MS, (over) => this.catchUp(over).then(() => log.durable()))
+  }
+
   /** Resolves when the events that were durable at the call have offsets. */
   async catchUp(signal?: AbortSignal): Promise<void> {
+    if (this.#log.isCopy) return orAborted(this.#log.replay.run(), signal)
+    this.#catchingUp++
+    this.#wanted.notify()
+    try {
+      await this.#untilLevel(signal)
+    } finally {
+      this.#catchingUp--
+    }
+  }
+
+  async #untilLevel(signal: AbortSignal | undefined): Promise<void> {
     const log = this.#log
-    if (log.isCopy) return orAborted(log.replay.run(), signal)
     for (let hasEnded = true; hasEnded;) {
       const segments = this.#segments
       const states = await orAborted(Promise.all(segments.map(({ id }) => log.source.state(id))), signal)
@@ -364,7 +403,10 @@ export class Follower {
       return this.#reportBare(id)
     if (log.state.cursors.get(id)?.at !== from) return
     if (run === undefined && state.sealed) return this.#finish(id)
-    if (run === undefined) return waits ? source.untilByteAt(id, () => Math.max(cursor.at, end)) : undefined
+    if (run === undefined) {
+      if (waits) await source.untilByteAt(id, () => Math.max(cursor.at, end))
+      return waits && this.#mayRest(segment) ? this.#rest(id, from) : undefined
+    }
     if (run.events === 0 && run.length > 0) await this.#pass(id, from, from + run.length)
     this.#notePassed(id, run.events)
     const isBeforeGap =
@@ -377,6 +419,33 @@ export class Follower {
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.
     if (from + run.length < end && ++this.#runs % RUNS_AT_ONCE === 0) await nextLoopIteration(env.host.clock)
+  }
+
+  #mayRest(segment: PartitionSegment): boolean {
+    const log = this.#log
+    const { topic, env } = log
+    if (log.isTopic || (topic.queues?.all.length ?? 0) > 0) return false
+    if (this.#catchingUp > 0 || env.host.clock.monotonicMs() < this.#wantedUntilMs) return false
+    // Without `reportsBare`, the controller must learn of an event without an envelope before a scale seals its segment.
+    return topic.reportsBare === true || segment.bareIn !== undefined || pickerOf(log, segment) === undefined
+  }
+
+  /** Ends early if the bytes after `from` fill a run, or the segment ends: producers must learn of that. */
+  async #rest(id: bigint, from: number): Promise<void> {
+    const { source, env } = this.#log
+    const gather = async (over: AbortSignal): Promise<void> => {
+      while (!over.aborted && !this.#log.isOver) {
+        const state = await source.state(id)
+        if (state?.sealed !== false || state.writeOffset >= from + RUN_BYTES_MAX || over.aborted) return
+        this.#ends.set(id, state.writeOffset)
+        await source.untilByteAt(id, () => state.writeOffset, over)
+      }
+    }
+    this.#resting++
+    await within(env.host.clock, REST_MS, (over) =>
+      Promise.race([gather(over), this.#wanted.next(over, this.#log.signal)]),
+    )
+    this.#resting--
   }
 
   /** No follower passes an event without an envelope before this, so all agree on who takes it. */

@@ -106,6 +106,7 @@ export function recordCalls(broker: RecordsBroker): RecordCalls {
     readCommitted: (request) =>
       using(request, async (view, signal) => {
         const { log } = view.partition
+        await view.partition.follower.expectConsumer(request.waitMs)
         const from = await offsetOf(broker, view, request.from, signal)
         if (from >= view.stable && from <= log.state.end + view.shift && request.waitMs > 0)
           await withTimeout(log.env.host.clock, { ...READY, ms: request.waitMs }, (over) =>

@@ -56,3 +56,38 @@ test(
     strictEqual(store.stats().pinnedBytes, 0)
   }),
 )
+
+/** The stream has eight partitions, and no consumer has come for a while. */
+async function unwatched(broker: SimBroker) {
+  const stream = broker.store.stream('default/t', { codec: codecs.text, key: () => 'k0' })
+  await stream.write('first')
+  await broker.client.valuesByPartition('t')
+  await broker.world.sleep(11_000)
+  return { stream, where: { topic: 't', partition: Math.floor(8 * routingKeyHash('k0')) } }
+}
+
+test('scans: without a consumer one run numbers many appends, and a Fetch gets them without waiting', (t) =>
+  withBroker(async (broker) => {
+    const { stream, where } = await unwatched(broker)
+    const { mock } = t.mock.method(Source.prototype, 'borrow')
+    for (const nth of range(0, 20)) await stream.write(`${nth}`)
+    strictEqual(mock.callCount(), 0)
+    strictEqual((await broker.client.fetch(where, 1)).records.length, 20)
+    await broker.world.sleep(2000)
+    const { clock } = broker.machine.host
+    const [waiting, sinceMs] = [broker.client.fetch(where, 21, { maxWaitMs: 60_000 }), clock.monotonicMs()]
+    await broker.world.sleep(30_000)
+    await stream.write('last')
+    strictEqual((await waiting).records.length, 1)
+    ok(clock.monotonicMs() - sinceMs < 30_200)
+  })())
+
+test(
+  'scans: events that wait in a rest get their offsets before a truncation deletes them',
+  withBroker(async (broker) => {
+    const { stream, where } = await unwatched(broker)
+    await stream.writeAll(['a', 'b', 'c'])
+    await stream.truncate('tail')
+    strictEqual(await broker.client.offsetAt(where, -1), 4)
+  }),
+)

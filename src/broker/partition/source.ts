@@ -77,9 +77,8 @@ export class Source {
   }
 
   /** Resolves once the segment has a byte at `offset()`, or is sealed or deleted. It may also resolve earlier. */
-  async untilByteAt(id: bigint, offset: () => number): Promise<void> {
+  async untilByteAt(id: bigint, offset: () => number, signal: AbortSignal = this.#signal): Promise<void> {
     const { name, container } = this.#locate(id)
-    const signal = this.#signal
     if (container === undefined) {
       const read = this.#env.segments.readSegment(name, { offset: offset(), bytes: 1 }, { signal })
       if ((await read.catch(() => undefined))?.length !== 1)

@@ -66,8 +66,8 @@ export interface QueueCalls {
       batches: readonly (Verdict & { lease: string; offsets: readonly number[] })[]
     },
   ): Promise<{ results: SettleResult[] }>
-  /** See `TopicLeaders.countJobs`. */
-  countJobs(request: PartitionName & { version: number }): Promise<object>
+  /** See `TopicLeaders.countJobs`. `version` is undefined for a stream without queues. */
+  countJobs(request: PartitionName & { version: number | undefined }): Promise<object>
   /** With `catchUp`, all events that were acknowledged before the call have offsets. For `readAhead`, see `reportWithUnread`. */
   reportQueue(
     request: QueuePartition & { catchUp: boolean; readAhead?: boolean; withHistory?: boolean },
@@ -174,6 +174,11 @@ export class QueueLeader {
     },
 
     countJobs: async ({ version, ...name }) => {
+      if (version === undefined) {
+        const open = this.#parts.partitions.find(name)
+        await open?.follower.endRest()
+        return {}
+      }
       const partition = await this.#parts.partitions.open(name)
       const { log, follower } = partition
       if ((log.topic.queues?.version ?? 0) < version) await follower.refresh.run()

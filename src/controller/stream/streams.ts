@@ -364,7 +364,7 @@ export class Streams {
       return isOutdated?.(record) ? KEPT : this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
     }
     const present = await this.peek(scope, stream)
-    if (present?.queues?.all.length)
+    if (present?.queues?.all.length || (present?.topic?.layout && present.settings.kind !== 'topic'))
       await this.#parts.topics.countJobs({ scope: scope.scope, stream }, present)
     return this.#change(scope, stream, eventNow, problemOf)
   }

@@ -355,7 +355,8 @@ export interface TopicLeaders {
   queueHold(topic: Topic, partition: number, deletion: Deletion): Promise<PartitionHold | undefined>
   /**
    * Call before a truncation, without the stream's lock. The leaders start their queues and give offsets to all events, so
-   * that the queues can count the jobs that they lose. It never rejects, because no leader may keep a limit from freeing space.
+   * that the queues can count the jobs that they lose. Without queues, they only end the rests of their followers.
+   * It never rejects, because no leader may keep a limit from freeing space.
    */
   countJobs(topic: Topic): Promise<void>
   /** Waits until the stored events have offsets, except in a partition that has failed. Call it without the stream's lock. */

@@ -104,6 +104,9 @@ export const FETCH_APIS: Handlers = {
     for (const { view, topic } of fetches)
       if (view?.partition.log.topic.isOnlySeen && call.mayFixPartitions(topic))
         broker.topics.noteUse(view.partition.log.topic)
+    const leftMs = untilMs - clock.monotonicMs()
+    const waking = fetches.flatMap(({ view }) => view?.partition.follower.expectConsumer(leftMs) ?? [])
+    if (waking.length > 0) await Promise.all(waking)
 
     const askedBytes = Math.min(request.maxBytes, tenants.throttleRead(scope)?.bytesMax ?? Infinity)
     let bytes = 0
