@@ -94,6 +94,11 @@ export class BlockCache {
     return block
   }
 
+  /** Where the first cached block after this offset begins. */
+  nextStart({ blocks }: Extent, offset: number): number {
+    return blocks.get(indexAfter(blocks, offset))?.offset ?? Infinity
+  }
+
   /**
    * Wraps bytes read from the log in a block, and caches it unless it overlaps a cached one. The buffer may be reused
    * once the block is unpinned.

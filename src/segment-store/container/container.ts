@@ -534,6 +534,11 @@ export class Container implements FrameSource {
   }
 
   /** See `ContainerReader`. */
+  preload(segment: Segment, range: { from: number; to: number }): Promise<void> {
+    return this.#reader.preload(segment, range)
+  }
+
+  /** See `ContainerReader`. */
   isOnlyInLog(segment: Segment, offset: number): boolean {
     return this.#failure === undefined && this.#reader.isOnlyInLog(segment, offset)
   }

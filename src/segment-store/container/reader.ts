@@ -92,6 +92,7 @@ export class ContainerReader {
   readonly #farReads = new Map<Segment, number>()
   /** Log reads in flight, by extent and offset. */
   readonly #diskReads = new Map<string, Promise<Block>>()
+  readonly #preloads = new Map<Segment, Promise<void>>()
   /** Extents whose last block read was large. Only these are read ahead. */
   readonly #withLargeBlocks = new WeakSet<Extent>()
   /** The large records that are returned in this loop iteration. */
@@ -265,6 +266,50 @@ export class ContainerReader {
     addPart(to - parts.at(-1)!.to)
     // What the sweeps have left is archived, corrupt, or was deleted meanwhile.
     for (const part of parts) if (part.from < part.to) await this.scan(segment, part, part.pass)
+  }
+
+  /**
+   * Caches the bytes from `from` on that are only in the log, for several readers that need them all. One sweep costs much less than
+   * a read for each block. It may stop early, and leaves corrupt bytes to `read`.
+   */
+  async preload(segment: Segment, { from, to }: { from: number; to: number }): Promise<void> {
+    while (this.#preloads.has(segment)) await this.#preloads.get(segment)
+    if (!this.isOnlyInLog(segment, from)) return
+    const at = locate(segment, from)
+    const extent = this.#extents.get(at.extent)!
+    const uncached = this.#cache.nextStart(extent, at.offset) - at.offset
+    const length = Math.min(
+      to - from,
+      segment.durableLength - from,
+      at.length,
+      uncached,
+      this.#cache.bytesMax >> 3,
+    )
+    const load = async (): Promise<void> => {
+      const buffers = Array.from({ length: Math.ceil(length / BLOCK_BYTES_MAX) }, () =>
+        this.#cache.spareBuffer(),
+      )
+      await this.gather(segment, { from, to: from + length }, (bytes, offset) => {
+        for (let done = 0; done < bytes.length;) {
+          const position = offset - from + done
+          done += bytes.copy(
+            buffers[Math.floor(position / BLOCK_BYTES_MAX)]!,
+            position % BLOCK_BYTES_MAX,
+            done,
+          )
+        }
+      })
+      for (const [nth, buffer] of buffers.entries()) {
+        const start = nth * BLOCK_BYTES_MAX
+        this.#cache.insert(extent, at.offset + start, buffer.subarray(0, length - start))
+      }
+      this.#cache.counts.misses += buffers.length
+    }
+    const loading = load()
+      .catch(unlessLog)
+      .finally(() => this.#preloads.delete(segment))
+    this.#preloads.set(segment, loading)
+    await loading
   }
 
   /** Whether reading this durable byte takes a read of the local log. */
