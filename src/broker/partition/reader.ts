@@ -232,7 +232,9 @@ async function batchesOf(
     span.isShared ||= body.length > 0
     return span
   })
-  await reserve(spans.reduce((sum, { from, to }) => sum + to - from, 0))
+  // The events, and the batches that are made of them. The size of picks is known only later.
+  const batchBytes = spans.reduce((sum, { from, to, isShared }) => sum + (isShared ? 0 : to - from), 0)
+  await reserve(spans.reduce((sum, { from, to }) => sum + to - from, batchBytes))
   using borrowed = new DisposableStack()
   // All must have ended before their bytes are given back.
   const reads = await Promise.allSettled(
@@ -252,7 +254,7 @@ async function batchesOf(
     return span?.events && partOf(entry, span.events, span.from)
   })
   const bytesMax = parts.reduce((sum, part) => sum + (part === undefined ? 0 : bytesMaxOf(part)), 0)
-  await reserve(bytesMax)
+  await reserve(Math.max(0, bytesMax - batchBytes))
   // One buffer, which a Fetch frees when it is sent.
   let room = log.memory.spares.allocate(bytesMax)
   const batches: Buffer[] = []

@@ -306,7 +306,7 @@ test(
       ).log
       await broker.client.offsetAt('old', -1)
       world.bucket('s3://archive').conditions.delayMs = 40_000
-      const reads = mock.method(source, 'read')
+      const reads = mock.method(source, 'borrow')
       for (let nth = 0; nth < 24; nth++) (await broker.connect()).fetch('old', 0).catch(() => undefined)
       await world.sleep(200)
       const startMs = world.nowMs

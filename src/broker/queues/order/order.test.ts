@@ -206,8 +206,8 @@ test(
     await stream.scale(4)
     const broker = await server.broker()
     const { log } = await broker.partitions.open({ scope: 'default', topic: 'jobs', partition: 0 })
-    const read = log.source.read.bind(log.source)
-    log.source.read = (...call) => world.sleep(20).then(() => read(...call))
+    const borrow = log.source.borrow.bind(log.source)
+    log.source.borrow = (...call) => world.sleep(20).then(() => borrow(...call))
     for (const key of KEYS) {
       await stream.write(1, { key })
       succeeded(await client.produce('jobs', [{ key, value: '2' }]))
