@@ -42,6 +42,8 @@ export interface BrokerBudget {
   readonly scans: number
   /** The buffers of ended reads, for the next ones. Like `scans`, it only saves time, and so may be smaller than a batch. */
   readonly spares: number
+  /** The batches that were read for the next Fetch of consumers with a backlog. This only saves time, too. */
+  readonly readAhead: number
   /** The markers of transactions in flight. */
   readonly markers: number
   /** The cache of topics' descriptions. */
@@ -94,6 +96,7 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
       deliveries: buffer(1 / 8),
       scans: Math.min(Math.floor(memory / 32), 8 * MIB),
       spares: Math.min(Math.floor(memory / 16), 32 * MIB),
+      readAhead: Math.min(Math.floor(memory / 16), 32 * MIB),
       markers: onHeap(1 / 8),
       topics: onHeap(1 / 8),
       subscriptions: onHeap(3 / 16),

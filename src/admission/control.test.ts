@@ -77,14 +77,14 @@ test('budget: every limit follows from the memory setting', () => {
     [128, 64, 64, 32, 256, 32],
   )
   strictEqual(budget.connections, 8192)
-  strictEqual(totalBytesOf(budget) / MIB, 848 + 344 + 64 + 32 + 128)
+  strictEqual(totalBytesOf(budget) / MIB, 848 + 360 + 64 + 32 + 128)
   deepStrictEqual([budgetOf(1).session / MIB, budgetOf(1).inFlight / MIB], [64, 4])
 })
 
 test("budget: the broker's limits shrink to one batch, and those on the heap stop growing", () => {
   const limitsAt = (mib: number): number[] => {
     const { broker, validator, site } = budgetOf(mib * MIB)
-    const { scans: _, spares: __, ...forBatches } = broker
+    const { scans: _, spares: __, readAhead: ___, ...forBatches } = broker
     return [...Object.values(forBatches), validator, site]
   }
   deepStrictEqual(new Set(limitsAt(16)), new Set([BATCH_BYTES_MAX]))

@@ -35,6 +35,7 @@ import { isAtRest, stampRest } from './rest.ts'
 import { Source } from './source.ts'
 import { StreamPartition } from './stream-partition.ts'
 import { TopicPartition } from './topic-partition.ts'
+import { ReadAhead } from './read-ahead.ts'
 import { TruncatedError } from './entries.ts'
 
 const POLL_MS = 20
@@ -84,6 +85,7 @@ interface OpenTopic {
 export class Partitions {
   readonly topics: Topics
   readonly decoder: Decoder
+  readonly readAhead: ReadAhead
   readonly #env: BrokerEnv
   readonly #closing: AbortSignal
   /** By `scope/topic`. */
@@ -108,6 +110,7 @@ export class Partitions {
     this.#hooks = hooks
     this.#env = env
     this.#memory = batchMemory(env.host.clock, env.budget)
+    this.readAhead = new ReadAhead(env)
     this.decoder = new Decoder(env, this.#memory)
     this.#closing = closing
     this.topics = new Topics(env, (topic) => {

@@ -205,8 +205,8 @@ function isEmpty({ kind, length, body }: Entry): boolean {
   return kind === Kind.promoted || (kind === Kind.compacted && length === 0)
 }
 
-/** Whether the head of a topic may have passed the entry. */
-function mayBeTruncated({ env, source, range }: OrderLog, { segment, from, length }: Entry): boolean {
+/** Whether the stream's head may have passed the entry. */
+export function mayBeTruncated({ env, source, range }: OrderLog, { segment, from, length }: Entry): boolean {
   // An entry before a partition's first events names no home.
   const name = source.nameOf(from + length === 0 ? BigInt(range.home) : segment)
   return (env.store.containerOf(name).find(name)?.startOffset ?? Infinity) > from

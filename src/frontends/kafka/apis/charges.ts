@@ -49,6 +49,7 @@ export class Charges {
   #request = { inFlight: 0, session: 0 }
   #response = { reply: 0, session: 0 }
   #owned: Set<ArrayBufferLike> | undefined
+  #whenSent: (() => void)[] | undefined
 
   constructor(connection: Connection, frame: Buffer) {
     this.#connection = connection
@@ -119,11 +120,18 @@ export class Charges {
     this.#owned.add(buffer)
   }
 
+  /** For work that should not delay the response. It is dropped if there is none. */
+  whenSent(work: () => void): void {
+    this.#whenSent ??= []
+    this.#whenSent.push(work)
+  }
+
   /** The socket no longer reads the response. */
   sent(): void {
     this.release()
     this.#owned?.forEach(free)
     this.#owned = undefined
+    if (!this.#connection.signal.aborted) for (const work of this.#whenSent ?? []) work()
   }
 
   release(): void {

@@ -6,7 +6,6 @@ import { isRepeated } from '../../../protocol/kafka/repeats.ts'
 import { isSwitchedAway } from '../../../broker/aliases.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
 import type { Bounds } from '../../../broker/partition/looks.ts'
-import { readBatches } from '../../../broker/partition/reader.ts'
 import { offsetAt, offsetIn, readStable, TIMESTAMP } from '../../../broker/partition/records.ts'
 import type { Base } from '../../../broker/partition/snapshot.ts'
 import type { View } from '../../../broker/partition/view.ts'
@@ -271,13 +270,9 @@ async function readInto(
     if (from >= until && follower.problem !== undefined) throw follower.problem
     if (bytesMax <= 0 && !limits.atLeastOne) return 0
     const { base, start } = log.state
-    const read = await readBatches(log, {
-      from,
-      until,
-      bytesMax,
-      atLeastOne: limits.atLeastOne,
-      isUncommitted: !limits.isCommitted,
-    })
+    const { readAhead } = call.broker.partitions
+    const range = { from, until, bytesMax, atLeastOne: limits.atLeastOne, isUncommitted: !limits.isCommitted }
+    const read = await readAhead.read(log, range)
     // The stream's head has moved, and the log start may have to follow it.
     if (read.isTruncated) await cleaner.trim().then(requireInRange)
     // The cleaner may have forgotten aborted transactions that these batches belong to.
@@ -293,6 +288,8 @@ async function readInto(
       fetch.batches.push(kept)
       call.charges.own(kept)
     }
+    const readNext = readAhead.after(log, range, read)
+    if (readNext !== undefined) call.charges.whenSent(readNext)
     partition.countRead(read.batches)
     fetch.next = read.end + shift
     fetch.bytesLeft -= read.bytes
