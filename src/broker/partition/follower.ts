@@ -28,7 +28,7 @@ import { RUN_BYTES_MAX, type Scan, scanAt } from './scans.ts'
 /** The offsets of one entry must fit into a batch. */
 const LOST_PER_ENTRY = 2 ** 29
 /** So many runs of a backlog get their offsets in one loop iteration, and so in one write to the log. */
-const RUNS_AT_ONCE = 4
+const RUNS_AT_ONCE = 16
 /** The longest rest. A run has only the events of about a second, so a longer one would save no entry. */
 const REST_MS = 1000
 /** A consumer's next request is expected within this time. */

@@ -16,7 +16,7 @@ import { readLocal, TruncatedError, untilLocalByte } from './entries.ts'
 /** A node with too many waiting reads answers at once. */
 const POLL_MS = 100
 /** A shared read of the log takes at least this much, because its next one follows at once. */
-const PRELOADED_BYTES = 2 * 1024 * 1024
+const PRELOADED_BYTES = 4 * 1024 * 1024
 
 /** The pieces are valid until it is disposed of. Do not change them. */
 export interface Borrowed extends Disposable {
