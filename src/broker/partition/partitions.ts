@@ -186,13 +186,13 @@ export class Partitions {
 
   /** The fast path of `open`. */
   find(name: PartitionName): Partition | undefined {
-    const found = this.#peek(name)
+    const found = this.peek(name)
     if (found !== undefined) found.usedMs = this.#env.host.clock.monotonicMs()
     return found
   }
 
   isOpen(name: PartitionName): boolean {
-    return this.#peek(name) !== undefined
+    return this.peek(name) !== undefined
   }
 
   /**
@@ -207,7 +207,7 @@ export class Partitions {
     const key = keyOf(name)
     this.#visitors.set(key, (this.#visitors.get(key) ?? 0) + 1)
     ;(visit ?? own!).names.push(name)
-    const partition = this.#peek(name) ?? (await orAborted(this.#join(name, visit), signal))
+    const partition = this.peek(name) ?? (await orAborted(this.#join(name, visit), signal))
     if (visit === undefined) partition.usedMs = this.#env.host.clock.monotonicMs()
     return partition
   }
@@ -356,7 +356,8 @@ export class Partitions {
     return (await asking).topics.find(({ alias }) => alias === undefined)
   }
 
-  #peek({ scope, topic, partition }: PartitionName): Partition | undefined {
+  /** Like `find`, but it does not count as a use. */
+  peek({ scope, topic, partition }: PartitionName): Partition | undefined {
     const open = this.#open.get(`${scope}/${topic}`)
     const found = open?.partitions.get(partition)
     if (found === undefined || found.log.isOver || !isServed(this.#env.store, found.log.container))
@@ -405,7 +406,7 @@ export class Partitions {
   async #clean(partition: Partition, described: Topic | undefined): Promise<void> {
     const { log, cleaner } = partition
     const name = { scope: log.topic.scope, topic: log.topic.name, partition: log.index }
-    if (this.#peek(name) !== partition) return
+    if (this.peek(name) !== partition) return
     // From now on, no visitor closes it. That would forget what the cleaner waits for.
     partition.usedMs ??= -Infinity
     const mayRest = described?.id === log.topic.id && !this.#isBusy(partition)

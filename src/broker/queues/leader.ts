@@ -175,7 +175,7 @@ export class QueueLeader {
 
     countJobs: async ({ version, ...name }) => {
       if (version === undefined) {
-        const open = this.#parts.partitions.find(name)
+        const open = this.#parts.partitions.peek(name)
         await open?.follower.endRest()
         return {}
       }
