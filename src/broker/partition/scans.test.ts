@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { codecs } from '../../client/codecs.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
+import { ContainerReader } from '../../segment-store/container/reader.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { Source } from './source.ts'
@@ -91,3 +92,16 @@ test(
     strictEqual(await broker.client.offsetAt(where, -1), 4)
   }),
 )
+
+test('scans: a backlog that is partly in the cache is still read in sweeps', (t) =>
+  withBroker(async (broker) => {
+    await fill(broker)
+    await broker.world.sleep(120_000)
+    await broker.restart()
+    const { env } = await broker.server.broker()
+    await env.segments.readSegment('default/t/0.#epoch.0', { offset: 0, bytes: 1 })
+    const { mock } = t.mock.method(ContainerReader.prototype, 'readStored')
+    await numberAll(broker)
+    strictEqual(mock.calls.filter(({ arguments: [, offset] }) => offset > 500_000).length, 0)
+    deepStrictEqual(await broker.client.valuesByPartition('t'), SPREAD)
+  })())

@@ -15,8 +15,6 @@ import { readLocal, TruncatedError, untilLocalByte } from './entries.ts'
 
 /** A node with too many waiting reads answers at once. */
 const POLL_MS = 100
-/** A shared read of the log takes at least this much, because its next one follows at once. */
-const PRELOADED_BYTES = 4 * 1024 * 1024
 
 /** The pieces are valid until it is disposed of. Do not change them. */
 export interface Borrowed extends Disposable {
@@ -123,8 +121,7 @@ export class Source {
         else if (offset < segment.localFrom || (!isShared && container.isOnlyInLog(segment, offset)))
           read = [held.adopt(await readLocal(container, segment, offset, to, this.#spares), freeUnlessPooled)]
         else {
-          if (container.isOnlyInLog(segment, offset))
-            await container.preload(segment, { from: offset, to: Math.max(to, offset + PRELOADED_BYTES) })
+          if (isShared) await container.preload(segment, { from: offset, to })
           const capacity = (): number => to - offset
           const cached = await container.read({
             segment,

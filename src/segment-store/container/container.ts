@@ -534,8 +534,8 @@ export class Container implements FrameSource {
   }
 
   /** See `ContainerReader`. */
-  preload(segment: Segment, range: { from: number; to: number }): Promise<void> {
-    return this.#reader.preload(segment, range)
+  async preload(segment: Segment, range: { from: number; to: number }): Promise<void> {
+    if (this.#failure === undefined) await this.#reader.preload(segment, range)
   }
 
   /** See `ContainerReader`. */

@@ -269,22 +269,19 @@ export class ContainerReader {
   }
 
   /**
-   * Caches the bytes from `from` on that are only in the log, for several readers that need them all. One sweep costs much less than
-   * a read for each block. It may stop early, and leaves corrupt bytes to `read`.
+   * Caches the first bytes of the range that are only in the log, for several readers that need them all. One sweep costs much less
+   * than a read for each block. It leaves corrupt bytes to `read`.
    */
-  async preload(segment: Segment, { from, to }: { from: number; to: number }): Promise<void> {
-    while (this.#preloads.has(segment)) await this.#preloads.get(segment)
-    if (!this.isOnlyInLog(segment, from)) return
+  async preload(segment: Segment, range: { from: number; to: number }): Promise<void> {
+    let from = this.#endOfCached(segment, range)
+    for (; from < range.to && this.#preloads.has(segment); from = this.#endOfCached(segment, range))
+      await this.#preloads.get(segment)
+    if (from >= Math.min(range.to, segment.durableLength) || !this.isOnlyInLog(segment, from)) return
     const at = locate(segment, from)
     const extent = this.#extents.get(at.extent)!
     const uncached = this.#cache.nextStart(extent, at.offset) - at.offset
-    const length = Math.min(
-      to - from,
-      segment.durableLength - from,
-      at.length,
-      uncached,
-      this.#cache.bytesMax >> 3,
-    )
+    const bytesMax = Math.min(PRELOADED_BYTES, Math.floor(this.#cache.bytesMax / 8))
+    const length = Math.min(bytesMax, segment.durableLength - from, at.length, uncached)
     const load = async (): Promise<void> => {
       const buffers = Array.from({ length: Math.ceil(length / BLOCK_BYTES_MAX) }, () =>
         this.#cache.spareBuffer(),
@@ -310,6 +307,18 @@ export class ContainerReader {
       .finally(() => this.#preloads.delete(segment))
     this.#preloads.set(segment, loading)
     await loading
+  }
+
+  #endOfCached(segment: Segment, { from, to }: { from: number; to: number }): number {
+    let offset = from
+    while (offset < Math.min(to, segment.durableLength) && refuseRead(segment, offset) === undefined) {
+      const at = locate(segment, offset)
+      const extent = this.#extents.get(at.extent)
+      const block = extent && this.#cache.find(extent, at.offset)
+      if (block === undefined) break
+      offset += Math.min(at.length, block.end - at.offset)
+    }
+    return offset
   }
 
   /** Whether reading this durable byte takes a read of the local log. */
@@ -590,6 +599,8 @@ const FAR_READS_MAX = 16
 /** Prefetch distance of one read, and the number of concurrent prefetches in the whole store. */
 const AHEAD_BYTES = 3 * BLOCK_BYTES_MAX
 const READS_AHEAD_MAX = 3
+
+const PRELOADED_BYTES = 4 * 1024 * 1024
 
 /** Smaller blocks are coalesced when they are read back. */
 const SMALL_BLOCK_BYTES = 16 * 1024
