@@ -462,11 +462,11 @@ export class Follower {
     const { id } = segment
     const log = this.#log
     const { source } = log
-    const isOwn = pickerOf(log, segment)
-    const scan = await scanAt(log, { segment: id, from, end, isShared: isOwn !== undefined })
+    const pick = pickerOf(log, segment)
+    const scan = await scanAt(log, { segment: id, from, end, isShared: pick !== undefined })
     if (scan !== undefined) {
-      const run = runOf(scan, isOwn)
-      const mayMove = segment.bareIn === undefined && (isOwn !== undefined || log.topic.reportsBare)
+      const run = runOf(scan, pick)
+      const mayMove = segment.bareIn === undefined && (pick !== undefined || log.topic.reportsBare)
       return mayMove && scan.hasBare ? { ...run, hasBare: true } : run
     }
     // Writers of events append them whole. Consumers first get the events before these bytes.
@@ -494,15 +494,16 @@ export class Follower {
   }
 }
 
-function runOf({ starts, timestamps, hashes, length, atMs }: Scan, isOwn: ReturnType<typeof pickerOf>): Run {
-  const picks: number[] = []
-  let [bytes, timestamp] = [0, -1]
-  for (let nth = 0; nth < starts.length; nth++) {
-    if (isOwn?.(hashes[nth]!) === false) continue
-    picks.push(starts[nth]!)
+function runOf({ starts, timestamps, hashes, length, atMs }: Scan, pick: ReturnType<typeof pickerOf>): Run {
+  const own = pick?.(hashes)
+  const count = (own ?? starts).length
+  let bytes = 0
+  let timestamp = -1
+  for (let at = 0; at < count; at++) {
+    const nth = own === undefined ? at : own[at]!
     bytes += (nth + 1 < starts.length ? starts[nth + 1]! : length) - starts[nth]!
     timestamp = Math.max(timestamp, timestamps[nth]!)
   }
-  const run = { events: starts.length, count: picks.length, length, bytes, atMs, timestamp }
-  return run.count < run.events ? { ...run, body: bodyOfPicks(picks) } : run
+  const run = { events: starts.length, count, length, bytes, atMs, timestamp }
+  return count < run.events ? { ...run, body: bodyOfPicks(own!.map((nth) => starts[nth]!)) } : run
 }

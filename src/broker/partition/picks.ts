@@ -15,12 +15,13 @@ import type { OrderLog } from './order-log.ts'
 /** Stand for the hash of an event without a stored key, and of one without an envelope. */
 export const NO_HASH = { keyless: -1, bare: -2 } as const
 
-/** Returns the test for the hashes of the partition's own events. Undefined if it has all events of the segment. */
+/** The result gives the indexes of the hashes whose events are the partition's own. Undefined if it has all events of the segment. */
 export function pickerOf(
   { topic, range: { low }, hasEnvelopes }: OrderLog,
   segment: PartitionSegment,
-): ((hash: number) => boolean) | undefined {
-  if (segment.isOnlyForBare) return (hash) => hash === NO_HASH.bare
+): ((hashes: readonly number[]) => number[]) | undefined {
+  if (segment.isOnlyForBare)
+    return (hashes) => hashes.flatMap((hash, nth) => (hash === NO_HASH.bare ? nth : []))
   const { epoch } = splitSegmentId(segment.id)
   const high = topic.partitions.reduce(
     (least, next) => (next.low > low && next.sinceEpoch <= epoch ? Math.min(least, next.low) : least),
@@ -29,11 +30,16 @@ export function pickerOf(
   const isFirst = low <= segment.low && segment.low < high
   const takesBare = segment.bareIn === undefined ? isFirst : segment.bareIn === low
   if (!hasEnvelopes || (isFirst && takesBare && segment.high <= high)) return undefined
-  return (hash) => {
-    if (hash === NO_HASH.bare) return takesBare
-    // Events that no stored key has routed go to the segment's first partition, and so keep their order.
-    if (hash <= segment.low || hash > segment.high) return isFirst
-    return low < hash && hash <= high
+  return (hashes) => {
+    const own: number[] = []
+    for (let nth = 0; nth < hashes.length; nth++) {
+      const hash = hashes[nth]!
+      // Events that no stored key has routed go to the segment's first partition, and so keep their order.
+      const isRouted = segment.low < hash && hash <= segment.high
+      const takesUnrouted = hash === NO_HASH.bare ? takesBare : isFirst
+      if (isRouted ? low < hash && hash <= high : takesUnrouted) own.push(nth)
+    }
+    return own
   }
 }
 
