@@ -388,9 +388,11 @@ class Service implements TopicService {
       }),
     )
     const count = partitions.length
-    const note = topic.isCut
-      ? `The stream keeps at least ${count} segments, because each partition needs its own.`
-      : `The ${count} partitions share segments until a Kafka producer writes, or the stream splits after a consumer or a queue has read it. They go on sharing if the stream is sealed, fixed or a mirror, has a guarantee, or is near its quota.`
+    const note = topic.isOnlySeen
+      ? `No Kafka producer, consumer or queue has used the ${count} partitions yet, so the stream scales freely.`
+      : topic.isCut
+        ? `The stream keeps at least ${count} segments, because each partition needs its own.`
+        : `The ${count} partitions share segments until a Kafka producer writes or the stream splits. They go on sharing if the stream is sealed, fixed or a mirror, has a guarantee, or is near its quota.`
     return { ...info, partitions, ...(topic.kind !== 'topic' && count > 1 && { note }) }
   }
 

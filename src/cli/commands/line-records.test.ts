@@ -107,6 +107,8 @@ test(
     match(await output(run, 'stream describe b'), /plain stream.*stores no keys.*create a topic/s)
     await output(run, 'stream create c')
     await output(run, 'group create h c --kafka')
+    match(await output(run, 'stream describe c'), /has used the 8 partitions yet/)
+    await output(run, 'queue create q c')
     match(await output(run, 'stream describe c'), /8 partitions share segments until/)
     await output(run, 'stream scale c 8')
     match(await output(run, 'stream describe c'), /keeps at least 8 segments/)
