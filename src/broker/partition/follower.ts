@@ -436,7 +436,9 @@ export class Follower {
     const gather = async (over: AbortSignal): Promise<void> => {
       while (!over.aborted && !this.#log.isOver) {
         const state = await source.state(id)
-        if (state?.sealed !== false || state.writeOffset >= from + RUN_BYTES_MAX || over.aborted) return
+        // A wait for truncated bytes would end at once, again and again.
+        if (state?.sealed !== false || state.startOffset > from) return
+        if (state.writeOffset >= from + RUN_BYTES_MAX || over.aborted) return
         this.#ends.set(id, state.writeOffset)
         await source.untilByteAt(id, () => state.writeOffset, over)
       }
