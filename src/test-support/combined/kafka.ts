@@ -133,7 +133,7 @@ export class Kafka extends Router {
     await on('any', (client) => configureGroup(client, { 'millrace.ordered': String(ordered) }, groupId))
     const starts = await Promise.all(
       range(0, await this.partitionsOf(topic)).map((partition) =>
-        this.#offsetAt({ topic, partition }, EARLIEST),
+        this.offsetAt({ topic, partition }, EARLIEST),
       ),
     )
     await on(coordinator, (client) => setShareOffsets(client, starts, topic, groupId))
@@ -174,14 +174,14 @@ export class Kafka extends Router {
   async #read(where: TopicPartition, from: number): Promise<{ records: FoundRecord[]; next: number }> {
     const { partition } = where
     const records: FoundRecord[] = []
-    const end = await this.#offsetAt(where, LATEST)
-    let next = from < 0 ? await this.#offsetAt(where, EARLIEST) : from
+    const end = await this.offsetAt(where, LATEST)
+    let next = from < 0 ? await this.offsetAt(where, EARLIEST) : from
     do {
       const at = next
       const fetched = await this.fetch(where, at, { isCommitted: true, maxWaitMs: at < end ? 500 : 0 })
       next =
         fetched.errorCode === Code.OFFSET_OUT_OF_RANGE
-          ? await this.#offsetAt(where, EARLIEST)
+          ? await this.offsetAt(where, EARLIEST)
           : succeeded(fetched).next
       if (next <= at && at < end) this.obstacle = `a Fetch at ${at} of ${end}: ${JSON.stringify(fetched)}`
       for (const { offset, key, value, headers, timestamp } of fetched.records) {
@@ -198,7 +198,7 @@ export class Kafka extends Router {
     return { records, next }
   }
 
-  async #offsetAt(where: TopicPartition, timestamp: number): Promise<number> {
+  async offsetAt(where: TopicPartition, timestamp: number): Promise<number> {
     const topics = [{ name: where.topic, partitions: [{ partitionIndex: where.partition, timestamp }] }]
     const result = await this.call(
       where,

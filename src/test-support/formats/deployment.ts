@@ -27,9 +27,13 @@ import {
   useAdditions,
   useErasure,
   usePipeline,
+  useSeen,
+  useSkipped,
   writeAdditions,
   writeErasure,
   writePipeline,
+  writeSeen,
+  writeSkipped,
 } from './format-12.ts'
 import type { Places } from './snapshot.ts'
 
@@ -85,6 +89,8 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await writeAdditions(world, eu)
   await writeErasure(eu)
   await writePipeline(world, eu)
+  await writeSkipped(eu)
+  await writeSeen(eu)
   // A stop saves checkpoints.
   await us.server.close()
   await beginStoreEra(world.node(PLACES.machine).host, 'data')
@@ -484,6 +490,8 @@ export async function useDeployment(world: World, format: number = VERSION): Pro
       ...(await useAdditions(eu)),
       ...(await useErasure(eu)),
       ...(await usePipeline(eu)),
+      ...(await useSkipped(eu)),
+      ...(await useSeen(eu)),
     }),
   }
   for (const site of sites) await site.restore('backup')

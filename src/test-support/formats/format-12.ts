@@ -13,6 +13,8 @@ const IDS = [1152921504606847000n, 1234567890123456789n]
 const TOMBSTONE_MS = 2000
 const ERASED = 'erased'
 const PIPELINE = 'pipeline'
+const SEEN = 'seen'
+const SKIPPED = 'skipped'
 const DAYS = { sizeMs: undefined, per: 'day', timeZone: 'Europe/Berlin' } as const
 const FIRST_DAY = { start: new Date(0), end: new Date(DAY_MS) }
 const NOTE = 'before the tombstone'
@@ -130,4 +132,45 @@ export async function usePipeline({ store }: Site): Promise<object> {
   await total(store, 'local', DAYS)
   await total(store, 'first', { sizeMs: DAY_MS, period: FIRST_DAY })
   return { pipeline: { otherZone, noPeriod, days: await readAll(store.stream('iot/days')) } }
+}
+
+/** A stream that a monitor has only asked about. */
+export async function writeSeen({ store, kafka }: Site): Promise<void> {
+  await store.stream<string>(scoped(SEEN), { key: String }).writeAll(['a', 'b', 'c'])
+  await kafka.offsetAt({ topic: SEEN, partition: 0 }, -1)
+  await store.table('notes').put(SEEN, 'yes')
+}
+
+/** Returns nothing for a fixture that lacks this part. */
+export async function useSeen({ store, kafka }: Site): Promise<object> {
+  if ((await store.table('notes').get(SEEN)) === undefined) return {}
+  await store.stream<string>(scoped(SEEN), { key: String }).write('d')
+  return { seen: (await kafka.readAll(SEEN)).length }
+}
+
+function copyFromTail(store: Store): Promise<void> {
+  const output = store.stream<Reading>('iot/copied', READINGS)
+  const group = store.stream<Reading>('iot/early', READINGS).group('copy', { from: 'tail' })
+  return group.process(({ value }, step) => step.write(output, value), { until: 'tail' })
+}
+
+/** A `process()` that has started behind an event. */
+export async function writeSkipped({ store }: Site): Promise<void> {
+  const early = store.stream<Reading>('iot/early', READINGS)
+  await early.write({ device: 'a', at: 0 })
+  await copyFromTail(store)
+  await early.write({ device: 'a', at: 1 })
+  await copyFromTail(store)
+  await store.table('notes').put(SKIPPED, 'yes')
+}
+
+/** Returns nothing for a fixture that lacks this part. */
+export async function useSkipped({ store }: Site): Promise<object> {
+  if ((await store.table('notes').get(SKIPPED)) === undefined) return {}
+  const copied = store.stream<Reading>('iot/copied', READINGS)
+  const group = copied.group('total')
+  let totals = 0
+  await copied.seal()
+  await countReadings(store, { onClose: () => void totals++ }, group)
+  return { totalsBehindGap: totals }
 }
