@@ -85,7 +85,7 @@ export async function unreportedGaps(
 ): Promise<readonly Skipped[]> {
   if (runningIn(record) !== undefined) return deletedGaps(parts, record, positionsIn(log), wait)
   const isReset = log.state !== undefined && BigInt(log.state.config.generation) === record.config.generation
-  return isReset && !isCopied(log) && record.reached !== undefined
+  return isReset && !isCopied(log) && (record.reached?.length ?? 0) > 0
     ? gapsAtStart(parts, record, log, wait)
     : []
 }
@@ -133,7 +133,9 @@ async function gapsAtStart(
   const kept = skipped
     .map((gap) => ({ ...gap, untilMs: Math.min(gap.untilMs, start.untilMs) }))
     .filter(({ afterMs, untilMs, firstOutput = -1 }) => afterMs < untilMs && firstOutput < outputs)
-  if (reached === undefined) return [...kept, { ...start, firstOutput: 0 }]
+  // An earlier release's reset has left nothing to compare with, and its outputs continue as they would have.
+  if (reached === undefined) return [...kept, { ...start, firstOutput: outputs }]
+  if (reached.length === 0) return [...kept, { ...start, firstOutput: 0 }]
   const passed = await unreadAt(lookups, offsetsOf(reached))
   const lost = [...beyond(unread, passed), ...(await deletedSince(lookups, reached))]
   // A replay suggests that the outputs were emptied. Otherwise only new outputs lack the earlier events.

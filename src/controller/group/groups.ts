@@ -262,7 +262,7 @@ export class Groups {
         const windows = await windowsOf(this.#segments, record, {}).catch(() => undefined)
         const written = windows?.written ?? record.written
         const parts = { streams: this.#streams, segments: this.#segments }
-        const reached = await reachedAtReset(parts, { open: scope, record }).catch(() => undefined)
+        const reached = await reachedAtReset(parts, { open: scope, record }).catch(() => [])
         const next = {
           ...updateGroup(record, config, this.#clock.now()),
           joined,

@@ -49,11 +49,12 @@ export function isCopied({ copiedAt, isReset }: GroupSnapshot): boolean {
 export async function reachedAtReset(parts: Parts, group: Group): Promise<Reached | undefined> {
   const { record } = group
   const run = runningIn(record)
-  if ((record.results?.outputs.length ?? 0) === 0 || run?.windowMs !== undefined) return undefined
+  if ((record.results?.outputs.length ?? 0) === 0) return undefined
+  if (run?.windowMs !== undefined) return []
   const log = await logOf(parts, group, {})
   if (run === undefined && !isCopied(log)) return record.reached
   const positions = positionsIn(log)
-  return positions.size > INPUTS_PER_CALL ? undefined : reachedFrom(parts.segments, record, positions, {})
+  return positions.size > INPUTS_PER_CALL ? [] : reachedFrom(parts.segments, record, positions, {})
 }
 
 /** The progress counts in place of a saved position, which can trail the steps, or be past deleted events. */

@@ -32,7 +32,7 @@ export interface GroupRecord {
   readonly resetMs?: number
   /** Of the runs of `windows()` before the last reset. */
   readonly written?: Written
-  /** Where `process()` had come before the last reset. Absent without outputs, and above `INPUTS_PER_CALL` segments. */
+  /** Where `process()` had come before the last reset. Absent without outputs. Empty if it is unknown, as above `INPUTS_PER_CALL` segments. */
   readonly reached?: Reached | undefined
   /** The times of the events that the runs of `process()` have skipped. */
   readonly skipped?: readonly Skipped[] | undefined
