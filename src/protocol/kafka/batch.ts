@@ -427,10 +427,18 @@ export class Records {
     return at
   }
 
-  /** Zigzag-encoded. */
+  /** Zigzag-encoded. Most have one or two bytes, and need no floating-point number. */
   #varint(): number {
+    const first = this.input[this.#at++]!
+    if (first < 0x80) return (first >> 1) ^ -(first & 1)
+    const second = this.input[this.#at]!
+    if (!(second < 0x80)) return this.#longVarint(first)
+    this.#at++
+    return (((first & 0x7f) >> 1) | (second << 6)) ^ -(first & 1)
+  }
+
+  #longVarint(first: number): number {
     const { input } = this
-    const first = input[this.#at++]!
     let value = (first & 0x7f) >>> 1
     for (let byte = first, factor = 64; !(byte < 0x80); factor *= 128) {
       if (this.#at >= input.length || factor > 2 ** 62) throw invalid('The length of a record is wrong')
