@@ -6,7 +6,14 @@
  * cache, because a later consumer would have to read them from the disk twice.
  */
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
-import { Backoff, nextLoopIteration, orAborted, sleep, within } from '../../base/concurrency/waiting.ts'
+import {
+  Backoff,
+  nextLoopIteration,
+  orAborted,
+  pause,
+  sleep,
+  within,
+} from '../../base/concurrency/waiting.ts'
 import { GAP_OFFSETS } from '../../protocol/era.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import {
@@ -31,6 +38,8 @@ const LOST_PER_ENTRY = 2 ** 29
 const RUNS_AT_ONCE = 16
 /** The longest rest. A run has only the events of about a second, so a longer one would save no entry. */
 const REST_MS = 1000
+/** A rest looks at its segment at most this often, and not after each write to the log. */
+const REST_STEP_MS = 20
 /** A consumer's next request is expected within this time. */
 const RETURN_MS = 10_000
 /** How long the caller that ends a rest waits for the offsets. */
@@ -441,6 +450,7 @@ export class Follower {
         if (state.writeOffset >= from + RUN_BYTES_MAX || over.aborted) return
         this.#ends.set(id, state.writeOffset)
         await source.untilByteAt(id, () => state.writeOffset, over)
+        await pause(env.host.clock, REST_STEP_MS, over)
       }
     }
     this.#resting++
