@@ -29,6 +29,8 @@ const ADDITIONS = {
   cutBatches: [12, "Erasing the deleted part of a topic's batch", 'fix'],
   /** Format 11 would take such a run for one with windows of a fixed size, over all times. */
   calendarsAndPeriods: [12, 'A `per` or a `period` in windows()', 'feature'],
+  /** After a crash, format 11 could keep only some of them, and so lose or repeat the records of a batch. */
+  linkedFrames: [12, "Storing a Kafka producer's records in a stream with one fsync", 'feature'],
   /** For tests: stands in for an addition of the format after the newest. */
   next: [13, 'The addition of the next format', 'fix'],
 } as const

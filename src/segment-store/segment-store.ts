@@ -238,6 +238,16 @@ export class SegmentStore {
     return this.#parts.log.isStalled !== undefined
   }
 
+  get canLink(): boolean {
+    return this.#parts.log.link !== undefined && this.format.allows('linkedFrames')
+  }
+
+  /** See `DurableLog`. Only if it `canLink`. */
+  link(containers: readonly Container[], bytes: number): void {
+    const ids = containers.map(({ id }) => id)
+    this.#parts.log.link!(ids, bytes)
+  }
+
   get inFlightBytes(): number {
     return this.#parts.inFlight.bytes
   }

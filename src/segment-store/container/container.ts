@@ -10,7 +10,7 @@
  * 4. A failed container rejects all requests. A quarantined one still serves reads of what was durable.
  */
 import { assert } from '../../base/assert.ts'
-import { Fifo, mapInParallel } from '../../base/concurrency/queues.ts'
+import { Fifo } from '../../base/concurrency/queues.ts'
 import { type Era, NO_ERA } from '../../protocol/era.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
@@ -19,6 +19,7 @@ import type { BlockCache } from './block-cache.ts'
 import { decodeInSteps, encodedBytes, encodeState } from './checkpoint.ts'
 import type { TopicHooks } from './computed.ts'
 import { FrameBuilder, readFrame, replayFrame, rangeOfMove } from './frame.ts'
+import { type ReadMove, readMoves } from './moves.ts'
 import { OwnTable, TIME_TABLE } from './own-table.ts'
 import { type ArchivedPiece, ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { TailReads } from './tail-reads.ts'
@@ -33,8 +34,6 @@ import {
   LINKED_PER_CHECKPOINT,
   MERGE_COPY_BYTES_MAX,
   MERGE_COPY_FRAMES_MAX,
-  MOVE_READS_CONCURRENCY,
-  MOVE_SWEPT_BYTES_MAX,
   OPERATION_BYTES,
   RANGES_PER_RELEASE,
   RELEASED_PER_STEP,
@@ -76,11 +75,6 @@ export function markedMsOf(state: ContainerState): number | undefined {
 }
 
 type CheckpointInProgress = ReturnType<ContainerLog['beginCheckpoint']>
-
-interface ReadMove {
-  readonly move: Move
-  readonly blocks: readonly Block[]
-}
 
 /** A read of stored bytes that failed because they are corrupt or lost. */
 export interface CorruptRead {
@@ -421,13 +415,19 @@ export class Container implements FrameSource {
   submitTogether(requests: readonly Request[]): Refusal | undefined {
     this.keepTime()
     for (const request of requests) {
-      const outcome = this.#failure === undefined ? accept(this.#state, request, 0) : refusedBy(this.#failure)
-      if ('refused' in outcome) return outcome.refused
+      const refusal = this.refusalOf(request)
+      if (refusal !== undefined) return refusal
     }
     this.inOneFrame(() => {
       for (const request of requests) this.submit(request)
     })
     return undefined
+  }
+
+  /** Why `submit` would refuse the request now. */
+  refusalOf(request: Request): Refusal | undefined {
+    const outcome = this.#failure === undefined ? accept(this.#state, request, 0) : refusedBy(this.#failure)
+    return 'refused' in outcome ? outcome.refused : undefined
   }
 
   /** Logs all that `work` submits in one frame. If it throws, the container stops, so that no part becomes durable. */
@@ -887,8 +887,9 @@ export class Container implements FrameSource {
 
   /** The read half of `evacuate`. On its own, it finds corruption before any disk space is spent. */
   async *readToMove(file: FileNumber, partBytes: () => number): AsyncGenerator<readonly ReadMove[], void> {
+    const parts = { container: this.id, extents: this.#extents, reader: this.#reader, log: this.#blocks! }
     for (const chunk of this.#extents.toMove(file, partBytes)) {
-      const readAll = (): Promise<(ReadMove | undefined)[]> => this.#readAllLeft(chunk, file)
+      const readAll = (): Promise<(ReadMove | undefined)[]> => readMoves(parts, chunk, file)
       const reading = readAll()
       reading.catch((error: unknown) => {
         if (this.#isCorruptData(error)) this.#onCorruptRead?.({ error }, () => this.#findsCorruption(readAll))
@@ -896,54 +897,6 @@ export class Container implements FrameSource {
       const read = await reading
       if (this.#failure !== undefined) throw this.#failure
       yield read.filter((one) => one !== undefined)
-    }
-  }
-
-  /** Small ranges share one pass over the file. The others, and those that it could not deliver, are read one by one. */
-  async #readAllLeft(ranges: readonly ExtentRange[], file: FileNumber): Promise<(ReadMove | undefined)[]> {
-    const swept = new Map<ExtentRange, Buffer>()
-    const small = ranges.filter(({ from, to }) => to - from <= MOVE_SWEPT_BYTES_MAX)
-    const sweep = (range: ExtentRange): Promise<void> => {
-      const bytes = Buffer.allocUnsafe(range.to - range.from)
-      let filled = 0
-      return this.#blocks!.sweep(this.id, { file, ...range }, (part) => {
-        filled += part.copy(bytes, filled)
-        if (filled === bytes.length) swept.set(range, bytes)
-      })
-    }
-    await Promise.all(small.map(sweep))
-    // Each read costs a loop iteration. With sequential reads, a busy server would fill files faster than it compacts
-    // them.
-    return mapInParallel(ranges, MOVE_READS_CONCURRENCY, (range) =>
-      this.#readLeft(range, file, swept.get(range)),
-    )
-  }
-
-  /**
-   * Reads the part of a range that is still live, coalesced into blocks that are as large as possible. `swept` has all
-   * bytes of the range.
-   */
-  async #readLeft(range: ExtentRange, file: FileNumber, swept?: Buffer): Promise<ReadMove | undefined> {
-    const extent = this.#extents.get(range.extent)
-    if (extent === undefined) return undefined
-    // The bytes came from a single range. If that is gone, searching by file would scan all later ranges.
-    const inFile = extent.ranges.at(extent.ranges.indexAt(range.from))
-    if (inFile?.file !== file || inFile.from >= range.to) return undefined
-    const from = Math.max(inFile.from, range.from)
-    const to = Math.min(inFile.to, range.to)
-    const blocks: Block[] = []
-    for (let offset = from; offset < to;) {
-      const stored =
-        swept === undefined
-          ? await this.#reader.readStored(extent, offset, (next) => next < to)
-          : { offset: range.from, bytes: swept }
-      const bytes = stored.bytes.subarray(offset - stored.offset, to - stored.offset)
-      blocks.push({ extent: range.extent, offset, bytes })
-      offset += bytes.length
-    }
-    return {
-      move: { kind: 'move', extent: range.extent, offset: from, length: to - from },
-      blocks,
     }
   }
 

@@ -232,6 +232,11 @@ export interface DurableLog {
   /** Each container is opened once, after its recovery. */
   openContainer(container: number, source: FrameSource): ContainerLog
   /**
+   * Makes the queued frames of these containers durable together: a crash keeps all or none. Call it after queuing them, before
+   * yielding. `bytes` is about what was added. A cluster's log lacks this, because its containers move one by one.
+   */
+  link?(containers: readonly number[], bytes: number): void
+  /**
    * Reads and verifies the block at `address`. The caller may keep the bytes. Quarantined containers can be read too,
    * because every file that may hold their bytes is kept.
    *

@@ -114,9 +114,11 @@ function seedsToRun(): readonly number[] {
 async function live(world: World): Promise<void> {
   const containers = Array.from({ length: world.random.between(1, 4) }, (_, id) => new ModelContainer(id))
   const lives = world.random.between(2, 5)
+  const links: Link[] = []
   for (let life = 0; life < lives; life++) {
     const log = await openThroughCrashes(world, containers)
-    const working = work(world, containers)
+    requireWhole(links.splice(0))
+    const working = work(world, containers, { log, links })
     const { random } = world
     const fault = {
       action: random.pick(['sync', 'write', 'sync-directory'] as const),
@@ -134,6 +136,7 @@ async function live(world: World): Promise<void> {
     world.node('a').restart()
   }
   const log = await open(world.node('a').host, containers)
+  requireWhole(links)
   for (const container of containers) await container.verify()
   const before = containers.map((container) => container.through)
   await log.close()
@@ -144,6 +147,16 @@ async function live(world: World): Promise<void> {
     before,
   )
   for (const container of containers) await container.verify()
+}
+
+/** Operations that were linked. */
+type Link = readonly { readonly container: ModelContainer; readonly number: number }[]
+
+function requireWhole(links: readonly Link[]): void {
+  for (const link of links) {
+    const kept = link.filter(({ container, number }) => number <= container.through).length
+    ok(kept === 0 || kept === link.length, `Recovery has kept ${kept} of ${link.length} linked frames`)
+  }
 }
 
 /** Opens, and now and then dies while opening, or soon after, also when some files cannot be read for now. */
@@ -185,8 +198,12 @@ function optionsFor(host: Host, containers: readonly ModelContainer[]): Paramete
   }
 }
 
-/** Lets every container log, drop, read and checkpoint, in bursts. */
-function work(world: World, containers: readonly ModelContainer[]): { stop: () => void } {
+/** Lets every container log, link, drop, read and checkpoint, in bursts. */
+function work(
+  world: World,
+  containers: readonly ModelContainer[],
+  { log, links }: { readonly log: DurableLog; readonly links: Link[] },
+): { stop: () => void } {
   const { random } = world
   let stopped = false
   const { clock } = world.node('a').host
@@ -212,6 +229,12 @@ function work(world: World, containers: readonly ModelContainer[]): { stop: () =
       })
     }
     container.log.wake()
+    const linked = containers.filter(() => random.chance(0.3))
+    if (linked.length > 1) {
+      links.push(linked.map((one) => ({ container: one, number: one.put({ lengths: [5000] }) })))
+      const ids = linked.map(({ id }) => id)
+      log.link!(ids, random.pick([5000, 1_000_000]))
+    }
     const extent = container.extents.at(-1)
     if (extent !== undefined && random.chance(0.1)) background(container.verifyExtent(extent))
     if (random.chance(pace.checkpointChance)) background(container.checkpoint())

@@ -41,7 +41,8 @@ import { FileSet } from './files/file-set.ts'
 import { NO_CONTAINER, PAGE_BYTES } from './format/frame.ts'
 import { MANIFEST_NAME, checkpointNames, indexName, logName } from './format/names.ts'
 import { FIRST_FRAME_POSITION, LAST_MARKER_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
-import { LogWriter, WriterContainer } from './log-writer.ts'
+import { brokenLink, WriterContainer } from './frame-queues.ts'
+import { LogWriter } from './log-writer.ts'
 import type { RecoveredContainer } from './recovery/containers.ts'
 import { type StartedLog, startLog } from './recovery/start.ts'
 import { Reserve } from './files/reserve.ts'
@@ -336,6 +337,13 @@ class FileLog implements DurableLog {
       beginCheckpoint: () => this.#checkpoints.begin(id),
       quarantine: () => this.#quarantine(id),
     }
+  }
+
+  link(containers: readonly number[], bytes: number): void {
+    const quarantined = containers.find((id) => !this.#containers.has(id))
+    if (quarantined !== undefined) return this.#writer.fail(brokenLink(quarantined))
+    const linked = containers.map((id) => this.#containers.get(id)!)
+    this.#writer.link(linked, bytes)
   }
 
   async read(container: number, address: BlockAddress): Promise<Block> {

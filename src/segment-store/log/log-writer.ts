@@ -9,6 +9,7 @@
  * 2. A frame header claims as durable only sequences that were fsynced when the header was built.
  * 3. A container's frames are written in the order in which they were taken.
  * 4. Nothing is written after the first failure.
+ * 5. Linked frames are consecutive, and in one write.
  */
 import { Histogram } from '../../base/collections/histogram.ts'
 import { assert } from '../../base/assert.ts'
@@ -21,8 +22,6 @@ import {
   type DiskSpace,
   type EndMarker,
   type FileNumber,
-  type Frame,
-  type FrameSource,
   type LogError,
 } from './durable-log.ts'
 import type { FilePreparer } from './files/file-preparer.ts'
@@ -37,6 +36,13 @@ import {
 } from './format/frame.ts'
 import { LAST_MARKER_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
 import { retryWhenFull } from './files/retry-when-full.ts'
+import {
+  brokenLink,
+  type FrameQueue,
+  LinkedFrames,
+  type Taken,
+  type WriterContainer,
+} from './frame-queues.ts'
 
 const LAST_PART_BYTES_MAX = 1024 * 1024
 
@@ -48,22 +54,6 @@ const MARKER_DELAY_MS = 100
  * Zero-filling it would slow down the first writes, and a short-lived process never needs it.
  */
 const PREPARE_AFTER = 1 / 16
-
-/** The writer's state for one container. */
-export class WriterContainer {
-  readonly id: number
-  readonly source: FrameSource
-  /** A frame that was taken from the container and is waiting for space in a file. */
-  taken: Frame | undefined
-  /** Sequence of the container's last frame; 0 if none was written or replayed by this process. */
-  lastSequence: number
-
-  constructor(options: { id: number; source: FrameSource; lastSequence: number }) {
-    this.id = options.id
-    this.source = options.source
-    this.lastSequence = options.lastSequence
-  }
-}
 
 export interface LogWriterOptions {
   readonly run: LogRun
@@ -86,8 +76,9 @@ export interface LogWriterOptions {
 export class LogWriter {
   readonly #options: LogWriterOptions
   readonly #containers: WriterContainer[] = []
-  /** Containers that may have a frame, in round-robin order. */
-  readonly #queue = new Set<WriterContainer>()
+  readonly #linked = new LinkedFrames()
+  /** Those that may have a frame, in round-robin order. */
+  readonly #queue = new Set<FrameQueue>()
   readonly #idleSlots: number[]
   /** A reusable end marker page for each slot. */
   readonly #markers: Buffer[] = []
@@ -217,8 +208,14 @@ export class LogWriter {
     this.#containers.push(container)
   }
 
-  wake(container: WriterContainer): void {
-    this.#queue.add(container)
+  /** See `DurableLog`. */
+  link(containers: readonly WriterContainer[], bytes: number): void {
+    this.#linked.link(containers, bytes)
+    this.wake(this.#linked)
+  }
+
+  wake(queue: FrameQueue): void {
+    this.#queue.add(queue)
     if (this.#isPumpDue) return
     if (this.#idleSlots.length === 0 && this.#refusal === undefined) return
     this.#isPumpDue = true
@@ -294,6 +291,7 @@ export class LogWriter {
   drop(id: number, reason: LogError): void {
     for (const container of this.#containers) {
       if (container.id !== id) continue
+      if (container.links > 0) return this.fail(brokenLink(id))
       container.taken?.failed(reason)
       container.taken = undefined
     }
@@ -305,6 +303,7 @@ export class LogWriter {
    */
   #refuse(reason: LogError): void {
     const isFinal = this.#failure !== undefined || this.#isStuck
+    if (isFinal) for (const { frame } of this.#linked.takeAll()) frame.failed(reason)
     for (const container of this.#containers) {
       if (isFinal) {
         container.taken?.failed(reason)
@@ -318,34 +317,32 @@ export class LogWriter {
   /** Undefined if there are no frames, or none fits. */
   #nextBatch(): Batch | undefined {
     let batch: Batch | undefined
-    for (const container of this.#queue) {
+    for (const queue of this.#queue) {
       if (batch?.isFull === true) break
-      container.taken ??= container.source.take()
-      const frame = container.taken
-      if (frame === undefined) {
-        this.#queue.delete(container)
+      const frames = queue.peek()
+      if (frames === undefined) {
+        this.#queue.delete(queue)
         continue
       }
-      const bytes = measureFrame(frame)
-      const file = this.#fileFor(frame, bytes, batch)
-      // On a full volume, another container may have a frame that fits in the reserve and frees space.
-      if (file === undefined && this.#options.preparer.noSpace) continue
-      if (file === undefined || (batch !== undefined && file !== batch.file)) break
-      batch ??= this.#beginBatch(file)
-      this.#addFrame(batch, container, { frame, bytes })
-      container.taken = undefined
+      if (frames.length > 0) {
+        const file = this.#fileFor(spaceFor(frames), batch)
+        // On a full volume, another container may have a frame that fits in the reserve and frees space.
+        if (file === undefined && this.#options.preparer.noSpace) continue
+        if (file === undefined || (batch !== undefined && file !== batch.file)) break
+        batch ??= this.#beginBatch(file)
+        for (const taken of frames) this.#addFrame(batch, taken, { isLinked: taken !== frames.at(-1) })
+      }
       // Back to the end of the queue, so that no container starves.
-      this.#queue.delete(container)
-      this.#queue.add(container)
+      this.#queue.delete(queue)
+      for (const next of queue.shift()) this.#queue.add(next)
     }
     return batch
   }
 
-  /** The file that the frame fits in. If there is none, asks the preparer for one and returns undefined. */
-  #fileFor(frame: Frame, frameBytes: number, batch: Batch | undefined): LogFile | undefined {
+  /** The file that has this space. If there is none, asks the preparer for one and returns undefined. */
+  #fileFor(needed: Space, batch: Batch | undefined): LogFile | undefined {
     const { preparer } = this.#options
     const { ready } = preparer
-    const needed = { bytes: roundUp(frameBytes, PAGE_BYTES), blocks: frame.blocks.length }
     const kept = ready === undefined && needed.blocks > 0 ? lastPart(this.#file) : 0
     const markerBytes = batch === undefined && this.#isWriting(this.#file) ? PAGE_BYTES : 0
     const leavesEarly =
@@ -381,14 +378,11 @@ export class LogWriter {
     if (previous.writesRunning === 0) this.#options.onFileSealed(previous)
   }
 
-  #addFrame(
-    batch: Batch,
-    container: WriterContainer,
-    { frame, bytes }: { frame: Frame; bytes: number },
-  ): void {
+  #addFrame(batch: Batch, { container, frame }: Taken, { isLinked }: { isLinked: boolean }): void {
     const { storeId } = this.#options.run
     const place = this.#nextPosition(container.id, container.lastSequence)
-    batch.addFrame(container.id, frame, encodeHead(frame, place, { storeId, totalBytes: bytes }))
+    const head = encodeHead(frame, place, { storeId, totalBytes: measureFrame(frame), isLinked })
+    batch.addFrame(container.id, frame, head)
     container.lastSequence = this.#sequence++
     this.#previousContainer = container.id
   }
@@ -536,7 +530,22 @@ function lastPart({ bytes }: LogFile): number {
   return Math.min(LAST_PART_BYTES_MAX, roundUp(bytes / 4, PAGE_BYTES))
 }
 
-function hasSpace(file: LogFile, needed: { bytes: number; blocks: number }, kept: number): boolean {
+/** What frames take of a file. */
+interface Space {
+  bytes: number
+  blocks: number
+}
+
+function spaceFor(frames: readonly Taken[]): Space {
+  const space = { bytes: 0, blocks: 0 }
+  for (const { frame } of frames) {
+    space.bytes += roundUp(measureFrame(frame), PAGE_BYTES)
+    space.blocks += frame.blocks.length
+  }
+  return space
+}
+
+function hasSpace(file: LogFile, needed: Space, kept: number): boolean {
   if (needed.bytes + kept > spaceIn(file)) return false
   return needed.blocks === 0 || file.blocks === 0 || file.blocks + needed.blocks <= FILE_BLOCKS_MAX
 }

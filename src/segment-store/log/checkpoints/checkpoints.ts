@@ -23,7 +23,8 @@ import {
 } from '../format/manifest.ts'
 import { MANIFEST_NAME, type CheckpointId } from '../format/names.ts'
 import type { LogRun } from '../files/log-file.ts'
-import type { LogWriter, WriterContainer } from '../log-writer.ts'
+import type { WriterContainer } from '../frame-queues.ts'
+import type { LogWriter } from '../log-writer.ts'
 import type { RecoveredContainer } from '../recovery/containers.ts'
 import { writeTwice } from '../files/two-copies.ts'
 

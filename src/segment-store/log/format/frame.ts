@@ -54,6 +54,8 @@ export interface FrameHeader {
   readonly metadataCrc: number
   /** Without padding. */
   readonly totalBytes: number
+  /** Recovery keeps this frame only together with the next one. */
+  readonly isLinked: boolean
 }
 
 /** The header fields that do not come from the frame itself. */
@@ -95,7 +97,7 @@ export function measureFrame(frame: Frame): number {
 export function encodeHead(
   frame: Frame,
   place: FramePosition,
-  options: { storeId: Buffer; totalBytes: number },
+  options: { storeId: Buffer; totalBytes: number; isLinked?: boolean },
 ): Buffer {
   const { blocks, metadata } = frame
   const head = shortLived(HEADER_BYTES + blocks.length * ENTRY_BYTES)
@@ -115,6 +117,7 @@ export function encodeHead(
     tableCrc: crc32(head.subarray(HEADER_BYTES)),
     metadataCrc: crc32(metadata),
     totalBytes: options.totalBytes,
+    isLinked: options.isLinked === true,
   })
   return head
 }
@@ -134,6 +137,7 @@ export function encodeMarker(
     tableCrc: 0,
     metadataCrc: 0,
     totalBytes: HEADER_BYTES,
+    isLinked: false,
   })
   return page
 }
@@ -163,7 +167,8 @@ export function writeHeader(
   target.writeUInt32BE(rest.tableCrc, 100)
   target.writeUInt32BE(rest.metadataCrc, 104)
   target.writeUInt32BE(rest.totalBytes, 108)
-  for (let at = 112; at < HEADER_BYTES; at++) target[at] = 0
+  target[112] = rest.isLinked ? 1 : 0
+  for (let at = 113; at < HEADER_BYTES; at++) target[at] = 0
   target.writeUInt32BE(crc32(target.subarray(8, HEADER_BYTES)), 4)
 }
 
@@ -197,6 +202,7 @@ export function readHeader(
     tableCrc: source.readUInt32BE(100),
     metadataCrc: source.readUInt32BE(104),
     totalBytes: source.readUInt32BE(108),
+    isLinked: source[112] === 1,
   }
   if (header.fileNumber !== expected.fileNumber || header.position !== expected.position) return undefined
   if ((flags & ~FLAGS_KNOWN) !== 0 || !isValid(header, expected.fileBytes)) return undefined

@@ -1,7 +1,8 @@
 /**
  * Recovers the tail of the log after a crash. Frames up to `durableThrough` were fsynced. Later frames may or may not
  * be acknowledged, may be torn, and may exist only in the page cache. So before any container sees them, the intact
- * frames that follow without a gap are rewritten to a new file of a new epoch. The rest are discarded.
+ * frames that follow without a gap are rewritten to a new file of a new epoch. The rest are discarded, and so are
+ * the frames that are linked to those.
  *
  * The commit point is the rename of the new file, after its fsync. A crash before that loses no valid frame. After it,
  * recovery reads the frames from the new file and ignores the originals, which belong to an older epoch.
@@ -418,11 +419,19 @@ async function copyTail(
   return { run, file, sequenceLast: tail.durableThrough + kept, lastContainer, found }
 }
 
-/** Reads frames up to the first corrupt one. Throws `HiddenFrames` if an unreadable page may be the only fault. */
+interface IntactFrame extends Pick<TailFrame, 'file' | 'header'> {
+  readonly bytes: Buffer
+}
+
+/**
+ * Reads frames up to the first corrupt one, without those that are linked to it. Throws `HiddenFrames` if an unreadable page may be
+ * the only fault.
+ */
 async function* intactFrames(
   { disk }: Pick<LogRun, 'disk'>,
   { frames, hidden }: Tail,
-): AsyncGenerator<{ file: FoundFile; header: FrameHeader; bytes: Buffer }> {
+): AsyncGenerator<IntactFrame> {
+  const linked: IntactFrame[] = []
   let opened: File | undefined
   try {
     for (const { file, header, isWritten } of frames) {
@@ -438,7 +447,8 @@ async function* intactFrames(
       if (filled < bytes.length || !isIntact(header, bytes, isWritten ? unread : [])) return
       if (unread.length > 0 && isWritten)
         throw new HiddenFrames(file, header.position, { through: header.sequence, pages: unread.length })
-      yield { file, header, bytes }
+      linked.push({ file, header, bytes })
+      if (!header.isLinked) yield* linked.splice(0)
     }
     if (hidden !== undefined) throw hidden
   } finally {
