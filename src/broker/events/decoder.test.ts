@@ -8,7 +8,7 @@ import { batchOf } from '../../test-support/kafka/batches.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { appendOf } from '../partition/entries.ts'
+import { appendOf } from '../partition/appends.ts'
 
 const HOME = 'default/t/0.#epoch.0'
 const LOG = `${HOME}#kafka.log`

@@ -15,7 +15,7 @@ import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
 import { range, readAll } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
-import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { type SimBroker, withDeliveringBroker } from '../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 const SEGMENT = 'default/t/0.#epoch.0'
@@ -77,7 +77,7 @@ async function deliver(server: Server, value = 'a'): Promise<{ last: number }> {
 
 test(
   'delivery: a transaction waits until its marker is durable, because the marker names its writer',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await streamOf(broker).create(PLAIN)
     await produce(broker, 'a')
     const [partition] = (await broker.server.broker()).partitions.all()
@@ -89,7 +89,7 @@ test(
 )
 
 test('delivery: each batch is repeated as the writer of the leader that has stored it', (t) =>
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     loseProgress(t)
     await streamOf(broker).create(PLAIN)
     for (const value of 'abc') {
@@ -100,7 +100,7 @@ test('delivery: each batch is repeated as the writer of the leader that has stor
   })())
 
 test('delivery: each batch is repeated from its own epoch on', (t) =>
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     loseProgress(t)
     await streamOf(broker).create(PLAIN)
     await produce(broker, 'a')
@@ -117,7 +117,7 @@ test('delivery: each batch is repeated from its own epoch on', (t) =>
   })())
 
 test('delivery: a repeat does not bring back the events of a deleted segment', (t) =>
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     loseProgress(t)
     await streamOf(broker).create(PLAIN)
     await produce(broker, 'a')
@@ -130,7 +130,7 @@ test('delivery: a repeat does not bring back the events of a deleted segment', (
 
 test(
   'delivery: the batches of an inbox that begins again are not taken for duplicates',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await streamOf(broker).create(PLAIN)
     await produce(broker, 'a')
     const name = `${SEGMENT}#kafka.inbox`
@@ -145,7 +145,7 @@ test(
 
 test(
   'delivery: a large transaction is divided into appends that a segment takes',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await streamOf(broker).create(PLAIN)
     const sizes = await watch(broker, ({ parts }) => parts.reduce((sum, one) => sum + one.events.length, 0))
     const values = range(0, 18).map(() => 'x'.repeat(1_000_000))
@@ -157,7 +157,7 @@ test(
 
 test(
   'delivery: a batch is refused if its events might not fit into an append',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await streamOf(broker).create()
     // The records are just below the limit for decompression, and their envelopes add to them.
     const records = range(0, 10_000).map(() => 'x'.repeat(1240))
@@ -169,7 +169,7 @@ test(
 
 test(
   'delivery: a segment takes none while the controller decides whether its stream expires',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     const { server } = broker
     await streamOf(broker).create(PLAIN)
     const setFence = (value: number) =>
@@ -185,7 +185,7 @@ test(
 
 test(
   'delivery: a full disk takes none, and keeps its reserve for deletions',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     const { server, machine, world } = broker
     await streamOf(broker).create(PLAIN)
     const large = 'x'.repeat(1_000_000)

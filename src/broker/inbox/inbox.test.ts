@@ -7,7 +7,7 @@ import type { Delivery } from '../../protocol/kafka/topics.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../../test-support/kafka/client.ts'
-import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { type SimBroker, turnOffDirectWrites, withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
@@ -52,6 +52,7 @@ async function failDeliveries(
   { server }: SimBroker,
   matches: (delivery: Delivery) => boolean,
 ): Promise<() => void> {
+  turnOffDirectWrites(server)
   const broker = await server.broker()
   const call = broker.call.bind(broker)
   broker.call = (container, name, request, signal) =>

@@ -4,13 +4,13 @@
  *
  * A batch is due at once, or when its transaction commits. Due batches are numbered and delivered in that order, so an open
  * transaction delays nothing. The entry that makes a batch due has all that its delivery depends on: the number, the writer and the
- * first epoch. So every leader delivers it in the same way, also one that has been replaced.
+ * first epoch. So every leader delivers it in the same way, also one that has been replaced. A batch of `DirectWrites` is never due.
  */
 import { assert } from '../../base/assert.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { freeUnlessPooled } from '../../base/offload.ts'
-import { headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
+import { BATCH_HEADER_BYTES, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { ARCHIVE_AFTER, DELIVERED, KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
 import { Changes, unlessMoving } from '../env.ts'
@@ -156,6 +156,20 @@ export class Inbox {
     this.#deliverAll()
   }
 
+  /** Stores a batch outside a transaction together with its events. False if it needs `add`, which also finds a scale's successors. */
+  addDirect(batch: Buffer, digest: number, kept: Kept): boolean {
+    const { log } = this
+    const { direct } = log.memory
+    if (!direct.isPossible || this.#due.length > 0) return false
+    return direct.write(kept, this.#router.segments, log.container, () => {
+      const { position } = log
+      const body = batch.subarray(0, BATCH_HEADER_BYTES)
+      const entry: InboxEntry = { kind: 'direct', writer: 0n, firstEpoch: 0, digest, body }
+      log.append(encodeInboxEntry(entry, 0))
+      this.#note(entry, log.state.size, { position, end: position + ENTRY_HEADER_BYTES + body.length })
+    })
+  }
+
   /** What a new batch must wait for. */
   obstacle(signal: AbortSignal): Promise<void> | undefined {
     const { env, signal: closing } = this.log
@@ -174,6 +188,11 @@ export class Inbox {
       Code.KAFKA_STORAGE_ERROR,
       'The disk is too full to commit more records. End the transaction, or truncate or delete streams',
     )
+  }
+
+  /** Under a steady load, one batch that has needed a delivery would make all later ones queue behind it. So the next one waits once. */
+  obstacleToDirect(signal: AbortSignal): Promise<void> | undefined {
+    return this.#due.length > 0 && this.log.memory.direct.isPossible ? this.untilDelivered(signal) : undefined
   }
 
   /** Resolves when the batches that are due at the call are durable in their segments. */
@@ -252,10 +271,12 @@ export class Inbox {
     this.#deliverAll()
   }
 
-  #note({ body, writer, firstEpoch: epoch }: InboxEntry, lastDue: number, { position, end }: Stored): void {
-    const { producerId, isTransactional, isControl } = headerOf(body)
+  #note(entry: InboxEntry, lastDue: number, { position, end }: Stored): void {
+    const { kind, body, writer, firstEpoch: epoch } = entry
     this.#end = end
     this.#countBytes()
+    if (kind === 'direct') return
+    const { producerId, isTransactional, isControl } = headerOf(body)
     const batches = (isTransactional && this.#open.get(producerId)) || []
     if (isControl) this.#open.delete(producerId)
     else batches.push({ position, end })

@@ -6,7 +6,7 @@ import { Container } from '../../segment-store/container/container.ts'
 import { Metrics } from '../../server/monitoring/metrics.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
-import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { type SimBroker, turnOffDirectWrites, withBroker } from '../../test-support/kafka/sim-broker.ts'
 
 async function configure({ client }: SimBroker, name: string, value: string) {
   const resources = [{ resourceType: 2, resourceName: 't', configs: [{ name, value, configOperation: 0 }] }]
@@ -55,6 +55,7 @@ test('inbox: a failing delivery is a failing task of its stream, until it succee
     const { store, client, server, world } = broker
     await store.stream('default/t').create()
     succeeded(await client.produce('t', ['first']))
+    turnOffDirectWrites(server)
     const { submit } = Container.prototype
     const { mock } = t.mock.method(Container.prototype, 'submit', function (
       this: Container,

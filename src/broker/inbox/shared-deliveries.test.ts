@@ -7,7 +7,7 @@ import type { Delivered, SharedDelivery } from '../../protocol/kafka/topics.ts'
 import { Container } from '../../segment-store/container/container.ts'
 import { range, readAll } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
-import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { type SimBroker, withDeliveringBroker } from '../../test-support/kafka/sim-broker.ts'
 
 const PARTITIONS = 8
 const KEYS = 100
@@ -71,7 +71,7 @@ function countsOf(t: TestContext): () => { appends: number; inboxReads: number }
 }
 
 test('shared deliveries: a request makes one append for each segment, and reads no inbox', (t) =>
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await begin(broker)
     const counts = countsOf(t)
     deepStrictEqual(await produce(broker, 1), [Code.NONE])
@@ -81,7 +81,7 @@ test('shared deliveries: a request makes one append for each segment, and reads 
 
 test(
   "shared deliveries: a repeat after a lost answer stores no inbox's events twice",
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await begin(broker)
     let lost = 0
     await intercept(broker, async (delivery, send) => {
@@ -96,7 +96,7 @@ test(
 
 test(
   'shared deliveries: a writer that comes twice in one delivery is stored once',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await begin(broker)
     await intercept(broker, (delivery, send) =>
       send({ ...delivery, others: [...delivery.others!, { ...delivery, others: undefined } as never] }),
@@ -108,7 +108,7 @@ test(
 
 test(
   "shared deliveries: a node of an earlier release gets each inbox's events in a call of their own",
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     await begin(broker)
     await intercept(broker, async (delivery, send) => ({
       last: (await send({ ...delivery, others: [] })).last,
@@ -120,7 +120,7 @@ test(
 
 test(
   'kept events: the producer pays for them until they are delivered, refused, or their delivery fails',
-  withBroker(async (broker) => {
+  withDeliveringBroker(async (broker) => {
     const { server, world } = broker
     const inFlight = (): number => server.admission.stats().inFlight
     const padding = 'x'.repeat(2000)
@@ -151,7 +151,7 @@ test(
 )
 
 test('kept events: beyond their limit, an inbox reads its batches again', (t) =>
-  withBroker(
+  withDeliveringBroker(
     async (broker) => {
       await begin(broker)
       const counts = countsOf(t)

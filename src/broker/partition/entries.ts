@@ -1,16 +1,15 @@
 /** The entries of an order log, and a segment of them. See docs/formats/kafka.md. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import type { Spares } from '../../base/spares.ts'
-import type { Growth } from '../../protocol/kafka/batch-events.ts'
 import { countOfEntry, KINDS_WITHOUT_PLACE, offsetOfEntry } from '../../protocol/kafka/mirrors.ts'
-import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import type { ReadRequest } from '../../segment-store/container/reader.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { AppendRequest } from '../../segment-store/state/requests.ts'
-import { attributeOf, type Segment } from '../../segment-store/state/segment.ts'
+import type { Segment } from '../../segment-store/state/segment.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { acceptedLoss, nextIntactEntry } from '../loss/holes.ts'
+import { appendOf } from './appends.ts'
 import type { BatchMemory, Reads, Reserve } from './memory.ts'
 
 export const Kind = {
@@ -131,7 +130,6 @@ export const ENTRY_HEADER_BYTES = 67
 export const NO_BYTES: Buffer = Buffer.alloc(0)
 const READ_BYTES = { first: 2 * 1024, max: 1024 * 1024 }
 const GATHERED_BYTES_MIN = 1024
-const WRITER = 'millrace-kafka-w'
 const CURSORS_MAX = 32
 
 /** The bytes were truncated or deleted while they were needed. */
@@ -319,27 +317,6 @@ export async function readPage(
     const end = await nextIntactEntry((from, to) => log.read(from, to), position, log.end)
     // The chunk may just have been put back.
     return end > position ? { end, cause } : readEntries(log, position, 0, reserve)
-  }
-}
-
-/** Grows the home of a topic by the events of a batch. */
-export function growthOf(home: Segment, { eventBytes, eventCount }: Growth): AppendRequest {
-  return { ...appendOf(home, [], eventCount), length: eventBytes }
-}
-
-export function appendOf(segment: Segment, data: readonly Buffer[], eventCount: number): AppendRequest {
-  const last = Number(attributeOf(segment, WRITER) ?? LONG_MIN)
-  const length = data.reduce((sum, piece) => sum + piece.length, 0)
-  const eventNumber = Math.max(last, 0) + 1
-  return {
-    kind: 'append',
-    segment,
-    writerId: WRITER,
-    eventNumber,
-    eventCount,
-    expectedOffset: -1,
-    data,
-    length,
   }
 }
 

@@ -5,7 +5,7 @@ import { Code } from '../../protocol/kafka/errors.ts'
 import { range, readAll } from '../../test-support/harness/values.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
-import { appendOf } from './entries.ts'
+import { appendOf } from './appends.ts'
 
 /** A value's first letter is its routing key. */
 function streamOf({ store }: SimBroker) {

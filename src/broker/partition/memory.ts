@@ -1,9 +1,9 @@
 /** The memory that the partitions of a broker take for batches before a connection can be charged for them. */
-import type { BrokerBudget } from '../../admission/budget.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
 import type { Clock } from '../../base/host.ts'
 import { Spares } from '../../base/spares.ts'
-import { Changes } from '../env.ts'
+import { type BrokerEnv, Changes } from '../env.ts'
+import { DirectWrites } from '../inbox/direct-writes.ts'
 import { KeptEvents } from '../inbox/kept.ts'
 
 /** The limits are separate, so that writers never wait for readers, and a slow archive delays only its own readers. */
@@ -16,12 +16,15 @@ export interface BatchMemory {
   readonly commitReads: Reads
   readonly deliveries: Deliveries
   readonly kept: KeptEvents
+  readonly direct: DirectWrites
   readonly spares: Spares
   /** What all inboxes keep on the disk. */
   inboxBytes: number
 }
 
-export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
+export function batchMemory(env: BrokerEnv): BatchMemory {
+  const { budget } = env
+  const { clock } = env.host
   return {
     decompressed: new Decompressed(budget.decompressed),
     localReads: new Reads(clock, budget.localReads),
@@ -30,6 +33,7 @@ export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
     deliveries: new Deliveries(clock, budget.deliveries),
     // This is a part of `inFlight`. Streams whose deliveries hang must leave most of that to the others.
     kept: new KeptEvents(budget.deliveries / 2),
+    direct: new DirectWrites(env),
     spares: new Spares(clock, budget.spares),
     inboxBytes: 0,
   }

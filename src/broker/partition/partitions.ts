@@ -103,15 +103,15 @@ export class Partitions {
   readonly #unchecked = new Set<string>()
   /** By `scope/stream`: the call of `#ask` that is about to begin. */
   readonly #asking = new Map<string, Promise<{ topics: Topic[] }>>()
-  readonly #memory: BatchMemory
+  readonly memory: BatchMemory
   readonly #hooks: Hooks
 
   constructor(env: BrokerEnv, closing: AbortSignal, hooks: Hooks) {
     this.#hooks = hooks
     this.#env = env
-    this.#memory = batchMemory(env.host.clock, env.budget)
+    this.memory = batchMemory(env)
     this.readAhead = new ReadAhead(env)
-    this.decoder = new Decoder(env, this.#memory)
+    this.decoder = new Decoder(env, this.memory)
     this.#closing = closing
     this.topics = new Topics(env, (topic) => {
       let limits: Limits | undefined
@@ -147,7 +147,7 @@ export class Partitions {
   }
 
   sourceOf(stream: StreamName, signal: AbortSignal): Source {
-    return new Source(this.#env, stream, signal, this.#memory.spares)
+    return new Source(this.#env, stream, signal, this.memory.spares)
   }
 
   /** The open ones. */
@@ -532,7 +532,7 @@ export class Partitions {
     })
     await this.#untilServed(topic, index)
     const container = this.containerOf(topic, index)
-    const log = await OrderLog.load(env, this.#memory, topic, index).catch((error: unknown) => {
+    const log = await OrderLog.load(env, this.memory, topic, index).catch((error: unknown) => {
       // The log may move, or be deleted or truncated, while it is read.
       throw error instanceof TruncatedError || container.failure?.code === 'moved' ? notLeader() : error
     })

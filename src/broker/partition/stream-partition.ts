@@ -2,6 +2,7 @@
  * A stream's partition takes batches into its inbox, and its order log only numbers the events of its segments. That log has
  * batches only from a migration or a switch.
  */
+import type { Flow } from '../../admission/flow.ts'
 import type { Turn } from '../../admission/tenants.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
@@ -75,7 +76,8 @@ export class StreamPartition extends Partition<CheckedBatch> {
   }
 
   protected prepare(incoming: Incoming): CheckedBatch | Promise<CheckedBatch> {
-    const checked = this.#check(incoming)
+    const delivering = this.#payerOf(incoming) && this.#inbox!.obstacleToDirect(incoming.options.signal)
+    const checked = delivering?.then(() => this.#check(incoming)) ?? this.#check(incoming)
     if (checked instanceof Promise || incoming.transaction > 0) return this.#prepareLater(incoming, checked)
     const obstacle = this.#obstacleToTurn(incoming)
     return obstacle === undefined ? checked : obstacle.then(() => this.#prepareLater(incoming, checked))
@@ -119,7 +121,8 @@ export class StreamPartition extends Partition<CheckedBatch> {
     const stored = header.isTransactional ? uncompressed(batch) : batch
     // The configs may have changed since the check.
     const kept = limits.usesAppendTime ? undefined : incoming.kept
-    this.#inbox!.add(stored, { transaction, digest: checked.digest, kept })
+    const isDirect = kept !== undefined && this.#inbox!.addDirect(batch, checked.digest, kept)
+    if (!isDirect) this.#inbox!.add(stored, { transaction, digest: checked.digest, kept })
     if (kept !== undefined) incoming.kept = undefined
   }
 
@@ -156,6 +159,11 @@ export class StreamPartition extends Partition<CheckedBatch> {
     this.#inbox ??= await Inbox.load(this, { creates: true })
   }
 
+  /** Undefined if the batch's events cannot be kept: a transaction may stay open for long, and the append time is not known yet. */
+  #payerOf({ header, options }: Incoming): Flow | undefined {
+    return header.isTransactional || this.log.limits.usesAppendTime ? undefined : options.flow
+  }
+
   #check(incoming: Incoming): CheckedBatch | Promise<CheckedBatch> {
     const { log } = this
     const { decompressed } = log.memory
@@ -164,8 +172,7 @@ export class StreamPartition extends Partition<CheckedBatch> {
     if (obstacle !== undefined) return obstacle.then(() => this.#check(incoming))
     try {
       const records = Records.borrowing(batch)
-      // A transaction may stay open for long, and the append time is not known yet.
-      const payer = header.isTransactional || log.limits.usesAppendTime ? undefined : options.flow
+      const payer = this.#payerOf(incoming)
       const conversion = payer && new Conversion(records, this.#inbox!.destination)
       const checked = checkForStream(records, header, log, conversion)
       incoming.kept = conversion && log.memory.kept.keep(conversion, payer!)

@@ -11,6 +11,7 @@ import { Kafka } from '../../test-support/combined/kafka.ts'
 import { fixed, streamInfo } from '../../test-support/harness/controller.ts'
 import { range, valuesOf } from '../../test-support/harness/values.ts'
 import { Producer } from '../../test-support/kafka/producer.ts'
+import { turnOffDirectWrites } from '../../test-support/kafka/sim-broker.ts'
 import { withSite } from '../../test-support/mirrors/one-site.ts'
 import { type SimSite, SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { appendAsPravega } from '../../test-support/streams/foreign-writer.ts'
@@ -272,6 +273,7 @@ for (const first of ['the delivery', 'a seal'])
         await at(site, 'stream').create(ONE)
         const producer = await producerAt(site, sites.world)
         await produce(producer, 'stream', [1])
+        turnOffDirectWrites(site.server)
         const broker = await site.server.broker()
         const call = broker.call.bind(broker)
         const held = Promise.withResolvers<void>()

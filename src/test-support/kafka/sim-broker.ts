@@ -17,6 +17,7 @@ export const KAFKA_ADDRESS: Address = { host: NAME, port: 9092 }
 export type SimBrokerOptions = Partial<Omit<ServerOptions, 'host' | 'listen'>> & {
   readonly kafka?: Partial<KafkaOptions>
   readonly listen?: Partial<ServerOptions['listen']>
+  readonly writesDirectly?: false
 }
 
 export class SimBroker {
@@ -44,7 +45,7 @@ export class SimBroker {
   }
 
   async start(): Promise<void> {
-    const { kafka, listen, ...options } = this.#options
+    const { kafka, listen, writesDirectly = true, ...options } = this.#options
     this.server = await startServer({
       host: this.machine.running ? this.machine.host : this.machine.restart(),
       data: 'data',
@@ -63,6 +64,7 @@ export class SimBroker {
         options.onEvent?.(event)
       },
     })
+    if (!writesDirectly) turnOffDirectWrites(this.server)
     this.client = await this.connect()
   }
 
@@ -85,6 +87,19 @@ export class SimBroker {
     await controller.close()
     return (await env.topics('create', { scope: 'default', name, partitions, configs })).topic!
   }
+}
+
+/** Makes the running server deliver every batch from an inbox, as a node of a cluster does. */
+export function turnOffDirectWrites({ store }: Pick<Server, 'store'>): void {
+  Object.defineProperty(store, 'canLink', { value: false })
+}
+
+/** Like `withBroker`, with `turnOffDirectWrites` at each start. */
+export function withDeliveringBroker(
+  scenario: (broker: SimBroker) => Promise<void>,
+  options?: SimBrokerOptions,
+): () => Promise<void> {
+  return withBroker(scenario, { ...options, writesDirectly: false })
 }
 
 /** The body of a test. It also fails if the server has reported a failure of its own. */

@@ -50,15 +50,15 @@ export const PRODUCE_APIS: Handlers = {
     )
     const batches = topicData.reduce((sum, { partitionData }) => sum + partitionData.length, 0)
     const namedMax = Math.ceil(NAMED_RECORDS_MAX / batches)
-    const appending = Promise.all(
+    const appendAll = (): Promise<Outcome>[] =>
       topicData.flatMap(({ name, partitionData }) =>
         partitionData.map((data) => {
           // Kafka keeps only the last batch of a repeated partition, and acknowledges it. Without a batch, the partition is refused.
           const batch = isRepeated(data) ? NO_BYTES : (data.records ?? NO_BYTES)
           return append(call, request, { name, index: data.index, batch, namedMax }, over.signal)
         }),
-      ),
-    )
+      )
+    const appending = Promise.all(call.broker.partitions.memory.direct.sharing(appendAll))
     // A wide request ends with its connection, as in `Call.map`. Without acks, a producer may close it as soon as it has sent.
     const isWide = batches > ITEMS_AT_ONCE && acks !== 0
     let outcomes: Outcome[]

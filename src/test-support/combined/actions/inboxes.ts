@@ -1,9 +1,11 @@
 /** What may go wrong between a Kafka producer's batch and the segments of its stream. */
 import { ok } from 'node:assert/strict'
+import { mock } from 'node:test'
 import { sleep } from '../../../base/concurrency/waiting.ts'
 import { Broker } from '../../../broker/broker.ts'
 import type { Delivery } from '../../../protocol/kafka/topics.ts'
 import { isMillraceError } from '../../../client/errors.ts'
+import { SegmentStore } from '../../../segment-store/segment-store.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { patch } from '../../cluster/planted-bugs.ts'
 import { cutUp } from '../../streams/elastic.ts'
@@ -121,9 +123,10 @@ interface Caught {
   sendLate(machine: string): Promise<boolean>
 }
 
-/** Passes each delivery at the primary site through `hook` during the work. */
+/** Passes each delivery at the primary site through `hook` during the work. Unless it `writesDirectly`, each batch has one. */
 async function withDeliveries<T>(
   run: Run,
+  { writesDirectly }: { readonly writesDirectly: boolean },
   hook: (delivery: Caught, broker: Broker) => Promise<unknown>,
   work: () => Promise<T>,
 ): Promise<T> {
@@ -143,9 +146,11 @@ async function withDeliveries<T>(
         return hook({ machine, segment: (request as Delivery).segment, send, sendLate }, this)
       } as Broker['call'],
   )
+  const canLink = writesDirectly ? undefined : mock.getter(SegmentStore.prototype, 'canLink', () => false)
   try {
     return await work()
   } finally {
+    canLink?.mock.restore()
     remove()
   }
 }
@@ -155,7 +160,7 @@ export function withSlowDeliveries<T>(run: Run, random: SimRandom, work: () => P
   const own = random.fork('delays')
   const delay = ({ send }: Caught, { env }: Broker): Promise<unknown> =>
     sleep(env.host.clock, own.exponential(own.pick([5, 200]))).then(send)
-  return withDeliveries(run, delay, work)
+  return withDeliveries(run, { writesDirectly: random.fork('direct').chance(0.5) }, delay, work)
 }
 
 /** Writes, and hands one delivery to `fault`, which must end its leader. That leader never gets the answer. */
@@ -174,7 +179,7 @@ async function interrupt(
     faulting.catch(failed.reject)
     return Promise.withResolvers().promise
   }
-  await withDeliveries(run, hook, async () => {
+  await withDeliveries(run, { writesDirectly: false }, hook, async () => {
     await Promise.race([write(run, feed, random, { rounds: 5 }), failed.promise])
     passes = -1
     await faulting
