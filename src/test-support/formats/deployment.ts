@@ -25,11 +25,13 @@ import type { World } from '../../testing/sim/world.ts'
 import { storedFields } from './fields.ts'
 import {
   useAdditions,
+  useDirect,
   useErasure,
   usePipeline,
   useSeen,
   useSkipped,
   writeAdditions,
+  writeDirect,
   writeErasure,
   writePipeline,
   writeSeen,
@@ -96,6 +98,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await beginStoreEra(world.node(PLACES.machine).host, 'data')
   await us.crash()
   await us.stream('after-restore').create()
+  await writeDirect(us)
   await eu.crash()
   await eu.stream('orders').writeAll(values(7))
   await untilCopied(world, [eu, us], 'orders')
@@ -492,6 +495,7 @@ export async function useDeployment(world: World, format: number = VERSION): Pro
       ...(await usePipeline(eu)),
       ...(await useSkipped(eu)),
       ...(await useSeen(eu)),
+      ...(await useDirect(us)),
     }),
   }
   for (const site of sites) await site.restore('backup')

@@ -6,6 +6,8 @@ import { DAY_MS } from '../combined/run.ts'
 import { scoped, type Site } from '../combined/site.ts'
 import { purge } from '../harness/purges.ts'
 import { readAll } from '../harness/values.ts'
+import { batchOf } from '../kafka/batches.ts'
+import { succeeded } from '../kafka/client.ts'
 import { countReadings, type Overrides, READINGS, type Reading } from '../harness/windows.ts'
 
 /** The first has the digits that `2 ** 60` prints. */
@@ -14,6 +16,7 @@ const TOMBSTONE_MS = 2000
 const ERASED = 'erased'
 const PIPELINE = 'pipeline'
 const SEEN = 'seen'
+const DIRECT = 'direct'
 const SKIPPED = 'skipped'
 const DAYS = { sizeMs: undefined, per: 'day', timeZone: 'Europe/Berlin' } as const
 const FIRST_DAY = { start: new Date(0), end: new Date(DAY_MS) }
@@ -173,4 +176,25 @@ export async function useSkipped({ store }: Site): Promise<object> {
   await copied.seal()
   await countReadings(store, { onClose: () => void totals++ }, group)
   return { totalsBehindGap: totals }
+}
+
+async function produceDirect({ kafka }: Site, baseSequence: number): Promise<void> {
+  const where = { topic: DIRECT, partition: 0 }
+  const records = ['a', 'b', 'c'].map((key) => ({ key, value: `"${key}${baseSequence}"` }))
+  const batch = batchOf(records, { producerId: 7, producerEpoch: 0, baseSequence })
+  succeeded(await kafka.call(where, (client) => client.produce(where, batch)))
+}
+
+/** A single server delivers the first batch, and writes the second one directly, in linked frames. */
+export async function writeDirect(server: Site): Promise<void> {
+  await server.stream(DIRECT).create()
+  for (const baseSequence of [0, 3]) await produceDirect(server, baseSequence)
+  await server.store.table('notes').put(DIRECT, 'yes')
+}
+
+/** Returns nothing for a fixture that lacks this part. */
+export async function useDirect(server: Site): Promise<object> {
+  if ((await server.store.table('notes').get(DIRECT)) === undefined) return {}
+  for (const baseSequence of [3, 6]) await produceDirect(server, baseSequence)
+  return { direct: (await readAll(server.store.stream<string>(scoped(DIRECT)))).toSorted() }
 }
