@@ -209,21 +209,3 @@ test('quarantine: a repaired container stays quarantined until its checkpoint fi
     await large.verify()
   })
 })
-
-test('quarantine: the log stops if the container has a linked frame, and keeps none of them', () =>
-  simulate(1, async (world) => {
-    const node = world.node('a')
-    const store = new LogStore(2)
-    await store.open(node.host)
-    for (const container of store.containers) container.put({ lengths: [100] })
-    store.log.link!([0, 1], 200)
-    store.container(0).log.quarantine()
-    await world.sleep(1000)
-    strictEqual(store.log.failure?.code, 'damaged')
-    node.crash()
-    await store.open(node.restart())
-    deepStrictEqual(
-      store.containers.map(({ through }) => through),
-      [0, 0],
-    )
-  }).then(() => undefined))

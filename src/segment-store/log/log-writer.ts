@@ -210,7 +210,8 @@ export class LogWriter {
 
   /** See `DurableLog`. */
   link(containers: readonly WriterContainer[], bytes: number): void {
-    this.#linked.link(containers, bytes)
+    // A large link takes its frames at once, and a closing log would still write those.
+    this.#linked.link(containers, this.#refusal === undefined ? bytes : 0)
     this.wake(this.#linked)
   }
 
