@@ -50,6 +50,15 @@ test('kafka compression: reads LZ4 matches of any distance and length, also into
     }
 })
 
+test("kafka compression: refuses a match at the distance 0, which would show an earlier batch's bytes", () => {
+  const frame = Buffer.from('04224d184040c00600000010610000102100000000', 'hex')
+  const at = frame.indexOf('a') + 1
+  frame[at] = 1
+  equal(decompress(LZ4, frame).toString(), 'aaaaa!')
+  frame[at] = 0
+  throws(() => decompress(LZ4, frame), KafkaError)
+})
+
 test('kafka compression: all batches share one buffer, and only a cursor that borrows it depends on that', () => {
   const batchOf = (text: string, codec: number): Buffer => {
     const record = { offset: 0, timestamp: 0, key: null, value: Buffer.alloc(100_000, text), headers: [] }
