@@ -13,6 +13,7 @@ import { batchOf } from '../../test-support/kafka/batches.ts'
 import { SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { sized } from '../../test-support/size.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import type { StreamPartition } from '../partition/stream-partition.ts'
 
 const PARTITIONS = 8
 const KEYS = 40
@@ -121,6 +122,23 @@ test('direct writes: a power cut keeps all records of a batch or none, and its r
   deepStrictEqual([...outcomes].toSorted(), ['1', '2', 'torn'])
 })
 
+test("direct writes: the inbox's entry is linked too, if no segment is in its container", (t) =>
+  withBroker(
+    async (broker) => {
+      const { client, server, store } = broker
+      await begin(broker)
+      await store.stream('default/t').scale(16)
+      await produce(broker, 1)
+      const inbox = server.store.containerOf('default/t/0.#epoch.0#kafka.inbox')
+      const { mock } = t.mock.method(server.store, 'link')
+      for (const key of range(0, 20)) await client.produce('t', [{ key: `${key}`, value: 'v' }])
+      const links = mock.calls.map(({ arguments: [containers] }) => new Set(containers))
+      ok(links.some(({ size }) => size === 2))
+      ok(links.every((containers) => containers.has(inbox)))
+    },
+    { containers: 16 },
+  )())
+
 test(
   'direct writes: after a restart, a retry is a duplicate, and other records with its sequence are refused',
   withBroker(async (broker) => {
@@ -166,7 +184,7 @@ test(
     await world.sleep(100)
     const [partition] = (await broker.server.broker()).partitions.all().filter(({ log }) => log.index === 0)
     // As if the commit had come after its one wait.
-    Object.assign((partition as unknown as { inbox: object }).inbox, { obstacleToDirect: () => undefined })
+    Object.defineProperty((partition as StreamPartition).inbox, 'delaysDirect', { value: false })
     const producing = (await broker.connect()).produce('t', [{ key: 'k', value: 'second' }])
     await world.sleep(100)
     watched.isDown = false
@@ -242,6 +260,25 @@ test(
     broker.events.length = 0
   }),
 )
+
+test('direct writes: a full disk refuses a batch at once, although an earlier one waits for its delivery', async () => {
+  const firstCodes = new Set<number>()
+  for (const freeMib of [1, 2, 3, 4])
+    await withBroker(async (broker) => {
+      const { machine } = broker
+      const padding = ' '.repeat(1000)
+      await begin(broker)
+      machine.disk.capacityBytes = machine.disk.usedBytes + freeMib * MIB
+      let round = 0
+      let codes: number[] = []
+      while (codes.every((code) => code === Code.NONE)) codes = await produce(broker, ++round, padding)
+      for (const code of codes) firstCodes.add(code)
+      const { errorMessage } = await broker.client.produce({ topic: 't', partition: 7 }, batchOf(['next']))
+      ok(!codes.includes(Code.REQUEST_TIMED_OUT) || errorMessage?.includes('The disk is full'), errorMessage!)
+      broker.events.length = 0
+    })()
+  ok(firstCodes.has(Code.REQUEST_TIMED_OUT), 'No batch has waited')
+})
 
 test('direct writes: an internal error in one container stores no part of the batch', (t) =>
   withBroker(

@@ -128,6 +128,11 @@ export class Inbox {
     return this.#due.length + this.#open.size
   }
 
+  /** Whether only its due batches keep the next one from being direct. */
+  get delaysDirect(): boolean {
+    return this.#due.length > 0 && this.log.memory.direct.isPossible
+  }
+
   get destination(): Destination {
     const { hasEnvelopes, range } = this.log
     return { hasEnvelopes, low: range.low, segments: this.#router.segments }
@@ -188,11 +193,6 @@ export class Inbox {
       Code.KAFKA_STORAGE_ERROR,
       'The disk is too full to commit more records. End the transaction, or truncate or delete streams',
     )
-  }
-
-  /** Under a steady load, one batch that has needed a delivery would make all later ones queue behind it. So the next one waits once. */
-  obstacleToDirect(signal: AbortSignal): Promise<void> | undefined {
-    return this.#due.length > 0 && this.log.memory.direct.isPossible ? this.untilDelivered(signal) : undefined
   }
 
   /** Resolves when the batches that are due at the call are durable in their segments. */

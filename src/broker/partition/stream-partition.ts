@@ -76,8 +76,8 @@ export class StreamPartition extends Partition<CheckedBatch> {
   }
 
   protected prepare(incoming: Incoming): CheckedBatch | Promise<CheckedBatch> {
-    const delivering = this.#payerOf(incoming) && this.#inbox!.obstacleToDirect(incoming.options.signal)
-    const checked = delivering?.then(() => this.#check(incoming)) ?? this.#check(incoming)
+    const checked =
+      this.#obstacleToDirect(incoming)?.then(() => this.#check(incoming)) ?? this.#check(incoming)
     if (checked instanceof Promise || incoming.transaction > 0) return this.#prepareLater(incoming, checked)
     const obstacle = this.#obstacleToTurn(incoming)
     return obstacle === undefined ? checked : obstacle.then(() => this.#prepareLater(incoming, checked))
@@ -157,6 +157,14 @@ export class StreamPartition extends Partition<CheckedBatch> {
     if (!log.topic.hasInboxes)
       throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${log.name} is changing. Retry`)
     this.#inbox ??= await Inbox.load(this, { creates: true })
+  }
+
+  /** Under a steady load, one batch that has needed a delivery would make all later ones queue behind it. So the next one waits once. */
+  #obstacleToDirect(incoming: Incoming): Promise<void> | undefined {
+    const inbox = this.#inbox!
+    if (!inbox.delaysDirect || this.#payerOf(incoming) === undefined) return undefined
+    // A full disk holds up the delivery, and is refused at once.
+    return this.obstacle(incoming) ?? inbox.untilDelivered(incoming.options.signal)
   }
 
   /** Undefined if the batch's events cannot be kept: a transaction may stay open for long, and the append time is not known yet. */
