@@ -541,7 +541,7 @@ function assemble(
     },
     topics: {
       drain: async (name, record, how) => (await leaders?.())?.drain(topicOf(name, record), how) ?? true,
-      countJobs: async (name, record) => (await leaders?.())?.countJobs(topicOf(name, record)),
+      countJobs: async (name, record, how) => (await leaders?.())?.countJobs(topicOf(name, record), how),
       growthProblem: async (name, record) => (await leaders?.())?.growthProblem(topicOf(name, record)),
       mayCommit: (name) => barrier.mayCommit(name),
       pauseForGrowth: (name, grow) => barrier.pauseForGrowth(name, grow),

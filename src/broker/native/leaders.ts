@@ -11,6 +11,7 @@ import {
   partitionSegmentName,
   type Topic,
   type TopicLeaders,
+  type Truncation,
 } from '../../protocol/kafka/topics.ts'
 import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
 import { readOnlyText } from '../../protocol/segment/segment-copy.ts'
@@ -134,7 +135,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     return hold
   }
 
-  countJobs(topic: Topic): Promise<void> {
+  countJobs(topic: Topic, { deletesSegments }: Truncation): Promise<void> {
     const broker = this.#parts
     const { host, tasks } = broker.env
     const hasQueues = (topic.queues?.all.length ?? 0) > 0
@@ -142,16 +143,18 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
       scope: topic.scope,
       topic: topic.name,
       version: hasQueues ? topic.queues!.version : undefined,
+      deletesSegments,
     }
-    // A partition that has moved has no follower that rests.
-    const isRetried = (error: unknown): boolean => hasQueues && isMoving(error)
+    // Otherwise the call matters little to a partition that is moving, which has no follower that rests.
+    const isNeeded = hasQueues || deletesSegments
+    const isRetried = (error: unknown): boolean => isNeeded && isMoving(error)
     const ask = async (partition: number, over: AbortSignal): Promise<void> => {
       const { id } = broker.partitions.containerOf(topic, partition)
       const backoff = new Backoff(host)
       while (await broker.call(id, 'countJobs', { ...name, partition }, over).then(() => false, isRetried))
         await backoff.wait(over)
     }
-    return within(host.clock, hasQueues ? COUNT_MS : WAKING_MS, (over) =>
+    return within(host.clock, isNeeded ? COUNT_MS : WAKING_MS, (over) =>
       orAborted(
         mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (one) => ask(one, over)),
         tasks.signal,

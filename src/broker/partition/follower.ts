@@ -28,7 +28,7 @@ import type { Segment } from '../../segment-store/state/segment.ts'
 import { Changes, isMoving, outOfDate } from '../env.ts'
 import { countEventsBefore } from '../loss/event-counts.ts'
 import { Kind } from './entries.ts'
-import type { OrderLog } from './order-log.ts'
+import { isBeforeRollback, type OrderLog } from './order-log.ts'
 import { bodyOfPicks, pickerOf } from './picks.ts'
 import { RUN_BYTES_MAX, type Scan, scanAt } from './scans.ts'
 
@@ -420,7 +420,7 @@ export class Follower {
     this.#notePassed(id, run.events)
     const isBeforeGap =
       splitSegmentId(id).epoch <= (log.topic.forkEpoch ?? -1) ||
-      (log.state.gaps.length > 0 && log.isBeforeRollback(from + 1, state.marks))
+      (log.state.gaps.length > 0 && isBeforeRollback(env, from + 1, state.marks))
     const gap = log.state.gaps.at(-1) ?? [0, GAP_OFFSETS]
     const skipped = isBeforeGap ? gap[1] - gap[0] : 0
     if (run.events > 0) log.append({ ...run, kind: Kind.run, segment: id, from, skipped })

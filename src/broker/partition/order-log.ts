@@ -371,7 +371,7 @@ export class OrderLog extends BatchLog<PartitionState> {
       const count = (topic.forcedTerm ?? 0) > state.promoted.term ? GAP_OFFSETS : 0
       log.append({ kind: Kind.promoted, term: topic.term!, count })
       await log.durable()
-    } else if (log.isBeforeRollback(length, marks)) {
+    } else if (isBeforeRollback(env, length, marks)) {
       // A consumer that has read lost records would skip the new ones at their offsets.
       log.inOneFrame(() => {
         for (let left = env.store.lostHistories; left > 0; left--)
@@ -392,13 +392,6 @@ export class OrderLog extends BatchLog<PartitionState> {
     const base = this.findBase(slot)
     if (base === undefined) throw this.failure()
     return base
-  }
-
-  /** Whether the store has been restored or rolled back since a segment reached this offset. */
-  isBeforeRollback(offset: number, marks: Marks = NO_MARKS): boolean {
-    const { store, isRescue } = this.env
-    // `stream restore` skips offsets itself, in the store that gets the stream.
-    return store.mayHaveLostWrites && isRescue !== true && !isOfLine(marks, offset, store.era)
   }
 
   /** How many offsets are in the range, without the skipped ones. Across those, it counts up to a billion. */
@@ -520,6 +513,16 @@ export class OrderLog extends BatchLog<PartitionState> {
       },
     })
   }
+}
+
+/** Whether the store has been restored or rolled back since a segment reached this offset. */
+export function isBeforeRollback(
+  { store, isRescue }: BrokerEnv,
+  offset: number,
+  marks: Marks = NO_MARKS,
+): boolean {
+  // `stream restore` skips offsets itself, in the store that gets the stream.
+  return store.mayHaveLostWrites && isRescue !== true && !isOfLine(marks, offset, store.era)
 }
 
 function beingCopied(name: string): KafkaError {

@@ -2,10 +2,12 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
+import { Kafka } from '../../test-support/combined/kafka.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { KAFKA_PORT } from '../../test-support/kafka/router.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { withSite } from '../../test-support/mirrors/one-site.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { OrderLog } from './order-log.ts'
 
@@ -106,6 +108,78 @@ test(
     strictEqual((await client.fetch('t', 0)).errorCode, Code.OFFSET_OUT_OF_RANGE)
   }),
 )
+
+for (const kind of ['stream', 'topic'])
+  for (const deleter of ['a truncation', 'retention'])
+    test(
+      `rest: a consumer at the end of a closed ${kind} has lost nothing when ${deleter} deletes a sealed segment`,
+      withBroker(async (broker) => {
+        const { store, world } = broker
+        const stream = store.stream<number>('t', { key: String })
+        const retention = deleter === 'retention' ? { retention: { ageMs: 6 * IDLE_MS } } : {}
+        await stream.create({ ...(kind === 'topic' && { partitions: 2 }), ...retention })
+        await stream.writeAll(range(0, 40))
+        const ends = (await broker.client.valuesByPartition('t')).map(({ length }) => length)
+        await world.sleep(IDLE_MS)
+        const topics = [{ name: 't', count: 4, assignments: null }]
+        if (kind === 'stream') await stream.scale(8)
+        else await (await broker.connect()).request('CreatePartitions', 3, { topics, timeoutMs: 10_000 })
+        if (deleter === 'retention') await world.sleep(12 * IDLE_MS)
+        else await stream.truncate((await stream.info()).tail)
+        await stream.writeAll(range(100, 140))
+        await world.sleep(2 * CLEAN_MS)
+        const client = await broker.connect()
+        for (const [partition, end] of ends.entries())
+          strictEqual(await client.offsetAt({ topic: 't', partition }, -2), end)
+      }),
+    )
+
+for (const before of [0, 1])
+  test(
+    `rest: a group that has its offsets from a look at ${before} events learns that later ones were truncated`,
+    withBroker(async (broker) => {
+      const { client, server, store } = broker
+      const stream = store.stream<number>('t', { key: String })
+      await stream.create()
+      await stream.writeAll(range(0, before))
+      await server
+        .connectController()
+        .createKafkaGroup({ scope: 'default', group: 'g', topic: 't', to: 'tail' })
+      await stream.writeAll(range(1, 100))
+      const head = (await stream.info()).tail
+      await stream.writeAll(range(100, 200))
+      await stream.truncate(head)
+      for (const partition of range(0, 8)) {
+        await client.offsetAt({ topic: 't', partition }, -1)
+        strictEqual((await client.fetch({ topic: 't', partition }, 0)).errorCode, Code.OFFSET_OUT_OF_RANGE)
+      }
+    }),
+  )
+
+for (const [kind, create] of Object.entries({ topic: { partitions: 1 }, stream: {} }))
+  test(
+    `rest: a closed ${kind} skips offsets after a restore, so that a second restore reuses none`,
+    withSite(
+      async (site, { world }) => {
+        const kafka = new Kafka(world.node('consumer').host, site.machines)
+        const offsetOf = async (id: number): Promise<number> => {
+          await site.store.stream('default/t', { key: () => 'k', create }).write({ id })
+          await world.sleep(2000)
+          return (await kafka.readAll('t')).find((record) => record.id === id)!.offset
+        }
+        await offsetOf(1)
+        await world.sleep(IDLE_MS)
+        await site.backUp('first')
+        await site.restore('first')
+        await world.sleep(IDLE_MS)
+        await site.backUp('second')
+        const lost = await offsetOf(2)
+        await site.restore('second')
+        ok((await offsetOf(3)) > lost)
+      },
+      { keepsClient: false },
+    ),
+  )
 
 test(
   'rest: a partition stays open while its transaction is, and the commit delivers its records',

@@ -8,19 +8,21 @@ import { RESTED } from '../../protocol/segment/segment-attributes.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { RECHECK_MS } from '../cleaner/compactor.ts'
 import type { BrokerEnv } from '../env.ts'
-import type { OrderLog } from './order-log.ts'
+import { isBeforeRollback, type OrderLog } from './order-log.ts'
 
 /** `topic` is from `describe`, and `log` is the order log of that partition. */
 export function isAtRest(env: BrokerEnv, topic: Topic, partition: number, log: Segment): boolean {
+  // It must skip offsets before the next backup, which could otherwise be restored with the same ones.
+  if (isBeforeRollback(env, log.length, log.marks)) return false
   const stamp = stampOf(env, topic, partition, log)
   return stamp === undefined || stamp === log.attributes.get(RESTED)
 }
 
 /** Call when the partition has done all its work for `topic`, which is from `describe`. */
 export function stampRest({ env, index, container, entries: { segment } }: OrderLog, topic: Topic): void {
-  if (isAtRest(env, topic, index, segment)) return
-  const values = [{ id: RESTED, value: stampOf(env, topic, index, segment)! }]
-  container.submit({ kind: 'policy', name: segment.name, values })
+  const value = stampOf(env, topic, index, segment)
+  if (value === undefined || value === segment.attributes.get(RESTED)) return
+  container.submit({ kind: 'policy', name: segment.name, values: [{ id: RESTED, value }] })
 }
 
 /** Undefined if the partition has never had work. A stream's own order log grows without giving it any. */

@@ -18,6 +18,7 @@ import { pack, packedBytesOf } from '../../protocol/segment/envelope.ts'
 import type { Partition } from '../partition/partition.ts'
 import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
+import { beforeTruncation, NUMBERING_MS } from '../partition/truncations.ts'
 import { View } from '../partition/view.ts'
 import { startOfArrival } from './arrival.ts'
 import { jobIdsOf } from './delivery/job-ids.ts'
@@ -35,8 +36,6 @@ import { QueueTable } from './table.ts'
 
 /** A segment on a failed node must not hold up the jobs that are there already. */
 const CATCH_UP_MS = 1000
-/** A truncation waits this long for its events to get offsets. */
-const NUMBERING_MS = 2000
 const RELEASED_LEASES_MAX = 10_000
 
 export interface QueuePartition extends PartitionName {
@@ -67,7 +66,9 @@ export interface QueueCalls {
     },
   ): Promise<{ results: SettleResult[] }>
   /** See `TopicLeaders.countJobs`. `version` is undefined for a stream without queues. */
-  countJobs(request: PartitionName & { version: number | undefined }): Promise<object>
+  countJobs(
+    request: PartitionName & { version: number | undefined; deletesSegments?: boolean },
+  ): Promise<object>
   /** With `catchUp`, all events that were acknowledged before the call have offsets. For `readAhead`, see `reportWithUnread`. */
   reportQueue(
     request: QueuePartition & { catchUp: boolean; readAhead?: boolean; withHistory?: boolean },
@@ -173,16 +174,15 @@ export class QueueLeader {
       return { results }
     },
 
-    countJobs: async ({ version, ...name }) => {
+    countJobs: async ({ version, deletesSegments = false, ...name }) => {
       if (version === undefined) {
-        const open = this.#parts.partitions.peek(name)
-        await open?.follower.endRest()
+        await beforeTruncation(this.#parts.partitions, name, { deletesSegments })
         return {}
       }
       const partition = await this.#parts.partitions.open(name)
       const { log, follower } = partition
       if ((log.topic.queues?.version ?? 0) < version) await follower.refresh.run()
-      if ((await this.allOf(partition)).length === 0) return {}
+      if ((await this.allOf(partition)).length === 0 && !deletesSegments) return {}
       let isLevel = false
       await within(log.env.host.clock, NUMBERING_MS, (over) =>
         follower.catchUp(over).then(() => {

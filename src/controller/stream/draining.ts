@@ -3,7 +3,7 @@
  * in the segments before those are sealed, or turn read-only.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { orderedQueuesOf } from '../../protocol/kafka/topics.ts'
+import { orderedQueuesOf, type Truncation } from '../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import { isSealed, type StreamRecord } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
@@ -11,7 +11,7 @@ import { refuse, type Refused } from './refusal.ts'
 export interface DrainHooks {
   /** See `TopicLeaders`. */
   drain(name: StreamName, record: StreamRecord, how: { readonly aborts: boolean }): Promise<boolean>
-  countJobs(name: StreamName, record: StreamRecord): Promise<void>
+  countJobs(name: StreamName, record: StreamRecord, truncation: Truncation): Promise<void>
   growthProblem(name: StreamName, record: StreamRecord): Promise<string | undefined>
   /** See `TransactionBarrier`. */
   mayCommit(name: StreamName): boolean

@@ -364,8 +364,11 @@ export class Streams {
       return isOutdated?.(record) ? KEPT : this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
     }
     const present = await this.peek(scope, stream)
-    if (present?.queues?.all.length || (present?.topic?.layout && present.settings.kind !== 'topic'))
-      await this.#parts.topics.countJobs({ scope: scope.scope, stream }, present)
+    if (present?.queues?.all.length || present?.topic?.layout) {
+      const deletesSegments = headOf(present).some(({ id }) => !event.cut.has(id))
+      if (deletesSegments || present.queues?.all.length || present.settings.kind !== 'topic')
+        await this.#parts.topics.countJobs({ scope: scope.scope, stream }, present, { deletesSegments })
+    }
     return this.#change(scope, stream, eventNow, problemOf)
   }
 

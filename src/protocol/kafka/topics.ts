@@ -347,6 +347,10 @@ export interface PartitionHold {
 /** How long a topic's growth waits for native transactions to end by themselves, and then for Kafka's. */
 export const GROWTH_WAIT_MS = 2000
 
+export interface Truncation {
+  readonly deletesSegments: boolean
+}
+
 /** What the controller asks the leaders of a topic, on all nodes. The calls reject with `ControllerError`. */
 export interface TopicLeaders {
   /** By partition. */
@@ -355,10 +359,10 @@ export interface TopicLeaders {
   queueHold(topic: Topic, partition: number, deletion: Deletion): Promise<PartitionHold | undefined>
   /**
    * Call before a truncation, without the stream's lock. The leaders start their queues and give offsets to all events, so
-   * that the queues can count the jobs that they lose. Without queues, they only end the rests of their followers.
+   * that the queues can count the jobs that they lose. Without queues, they only make sure that they can tell a loss from none.
    * It never rejects, because no leader may keep a limit from freeing space.
    */
-  countJobs(topic: Topic): Promise<void>
+  countJobs(topic: Topic, truncation: Truncation): Promise<void>
   /** Waits until the stored events have offsets, except in a partition that has failed. Call it without the stream's lock. */
   catchUp(topic: Topic): Promise<void>
   /** Why more partitions would stop an ordered queue for a long time. Call it without the stream's lock. */
