@@ -334,7 +334,9 @@ export class Feed {
       lanes.set(key, one.lane)
       this.place(view, one)
       this.checkMetadata(where, view, one)
-      for (const set of [present, owed, seen[view]]) set.add(id)
+      for (const set of [present, seen[view]]) set.add(id)
+      // A mirror can have a transaction's batches before their events, which its source may then delete.
+      if (view === 'stream' || site === this.source || !this.at(this.source).released.has(id)) owed.add(id)
     }
     const missing = this.kept(site, view, nowMs).filter(({ id }) => owed.has(id) && !present.has(id))
     const lost = missing.filter(({ id }) => seen[view].has(id))
