@@ -204,9 +204,10 @@ test(
     await broker.client.values('t')
     await writeBare(broker, bareRound(3))
     const first = await broker.client.readAll('t')
+    const truncated = spread(round(1))[0]!.length
     deepStrictEqual(
       first.map(({ offset }) => offset),
-      range(0, first.length),
+      range(truncated, truncated + first.length),
     )
     await broker.restart()
     const partitions = await checkOrder(broker, [...round(2), ...last, ...bareRound(3)])
