@@ -248,6 +248,30 @@ test(
   }),
 )
 
+test(
+  "missed events: a group that follows the head reports a successor's events, although its own segment had no more",
+  withBroker(async ({ world }) => {
+    const { host } = world.node('client')
+    const kinds: string[] = []
+    const controller = connectLocalController(host, { host: 'server', port: 9090 })
+    const store = createStore({ host, controller, report: ({ kind }) => void kinds.push(kind) })
+    const stream = store.stream<string>('shop/orders')
+    const group = stream.group('billing')
+    await stream.create()
+    await group.create()
+    await stream.write('accepted')
+    await stream.truncate('tail')
+    await group.reset('retained')
+    await valuesOf(group.reader({ until }))
+    kinds.length = 0
+    await stream.scale(2)
+    await stream.write('lost')
+    await stream.truncate('tail')
+    deepStrictEqual(await valuesOf(group.reader({ until })), [])
+    strictEqual(kinds.filter((kind) => kind === 'events-missed').length, 1)
+  }),
+)
+
 test('missed events: a mirror copies where its groups start at the head', async () => {
   await simulate(1, async (world) => {
     const sites = await SimSites.start(world, ['eu', 'us'])

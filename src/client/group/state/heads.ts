@@ -77,7 +77,11 @@ export class GroupHeads {
     if (start === undefined || from > start) return undefined
     const finding = retainedIn(this.#metadata.ofSegment(segment), new Map([[segment, from]]), wait)
     const retained = await unlessNotFound(finding)
-    if (retained !== undefined) await this.#store(headsOf(retained), wait)
+    if (retained === undefined) return start
+    // If this segment has no gap to report, those of its successors must still be reported when a reader gets there.
+    const unreported = retained.gaps.some((gap) => gap.segment === segment) ? [] : retained.gaps
+    const starts = unreported.map((gap): Head => [gap.segment, gap.from])
+    await this.#store([...new Map([...headsOf(retained), ...starts])], wait)
     return start
   }
 
