@@ -183,12 +183,20 @@ export class WindowsAccount {
   #partialEnd(counted: ReadonlySet<number>): number {
     const { feeds, site, startMs, nowMs } = this.#terms
     const deleted = [...this.#deletedAtFormerSites, ...feeds.flatMap((feed) => [...feed.at(site()).released])]
-    const arrivalsMs = deleted
-      .filter((id) => !counted.has(id))
+    const missed = deleted.filter((id) => !counted.has(id))
+    const arrivalsMs = [...missed, ...this.#firstCopiedAfter(missed)]
       .map((id) => Math.min(this.recordOf(id).settledMs, nowMs()))
       // A store knows arrival times to a second, or 1% of their age.
       .map((ms) => ms + 2 * Math.max(1000, (nowMs() - ms) / 100))
     return startMs + Math.max(...arrivalsMs) + FUTURE_MS + SIZE_MS
+  }
+
+  /** A mirror does not know when the records arrived that it never had. It only knows that they are older than its first one. */
+  #firstCopiedAfter(missed: readonly number[]): number[] {
+    const { feeds, site, readsMirror } = this.#terms
+    if (!readsMirror) return []
+    const cut = feeds.filter(({ records }) => missed.some((id) => records.has(id)))
+    return cut.flatMap((feed) => feed.records.keys().find((id) => !feed.at(site()).released.has(id)) ?? [])
   }
 
   /**
