@@ -53,6 +53,8 @@ export class WindowsAccount {
   readonly #terms: Terms
   /** A mirror may keep records that the group's former site has deleted before the group read them. */
   readonly #deletedAtFormerSites = new Set<number>()
+  /** The run had started by this time. */
+  #firstResultMs: number | undefined
 
   constructor(terms: Terms) {
     this.#terms = terms
@@ -81,6 +83,7 @@ export class WindowsAccount {
     // A reset repeats the calls of `onUncounted`.
     const sinceReset = new Set<number>()
     const lastReset = results.findLastIndex(({ kind }) => kind === 'reset')
+    if (results.length > 0) this.#firstResultMs ??= this.#terms.nowMs()
     const runs = this.#runsOf(results)
     let run = runs.shift()!
     let lastEnd = -Infinity
@@ -181,22 +184,16 @@ export class WindowsAccount {
 
   /** The end of the last window that a deleted record may belong to, if a run has not counted it. */
   #partialEnd(counted: ReadonlySet<number>): number {
-    const { feeds, site, startMs, nowMs } = this.#terms
+    const { feeds, site, startMs, nowMs, readsMirror } = this.#terms
     const deleted = [...this.#deletedAtFormerSites, ...feeds.flatMap((feed) => [...feed.at(site()).released])]
-    const missed = deleted.filter((id) => !counted.has(id))
-    const arrivalsMs = [...missed, ...this.#firstCopiedAfter(missed)]
-      .map((id) => Math.min(this.recordOf(id).settledMs, nowMs()))
+    // A mirror does not know when the records arrived that it never had. It only knows that they are older than the run's start.
+    const startedMs = readsMirror ? (this.#firstResultMs ?? nowMs()) : -Infinity
+    const arrivalsMs = deleted
+      .filter((id) => !counted.has(id))
+      .map((id) => Math.max(Math.min(this.recordOf(id).settledMs, nowMs()), startedMs))
       // A store knows arrival times to a second, or 1% of their age.
       .map((ms) => ms + 2 * Math.max(1000, (nowMs() - ms) / 100))
     return startMs + Math.max(...arrivalsMs) + FUTURE_MS + SIZE_MS
-  }
-
-  /** A mirror does not know when the records arrived that it never had. It only knows that they are older than its first one. */
-  #firstCopiedAfter(missed: readonly number[]): number[] {
-    const { feeds, site, readsMirror } = this.#terms
-    if (!readsMirror) return []
-    const cut = feeds.filter(({ records }) => missed.some((id) => records.has(id)))
-    return cut.flatMap((feed) => feed.records.keys().find((id) => !feed.at(site()).released.has(id)) ?? [])
   }
 
   /**
