@@ -1,8 +1,9 @@
 /** The `Table` handle that `store.table` returns. It does no I/O until it is used. */
 import { lazyModule } from '../base/lazy.ts'
+import { inParallel } from '../base/concurrency/queues.ts'
 import { anyOf, Backoff, type Pauses } from '../base/concurrency/waiting.ts'
 import { TABLE_VALUE_BYTES_MAX } from '../protocol/limits.ts'
-import type { ScopedName } from '../protocol/names.ts'
+import { type ScopedName, scopedName } from '../protocol/names.ts'
 import type { Long } from '../protocol/wire/commands.ts'
 import {
   abortableWrite,
@@ -79,6 +80,19 @@ export interface Table<V = Json> {
    */
   put(key: string, value: V, options?: Wait & { ifVersion?: string | null | undefined }): Promise<string>
   /**
+   * Stores any number of entries, each as {@link Table.put} does, and resolves once all are durable. If a key is repeated, its
+   * last value stays. This is not atomic: after a failure some entries may be stored, and repeating the call is safe.
+   * Wait for it before you write the same keys again.
+   *
+   * @param entries Pairs of a key and a value, such as a `Map`. All are checked before the first is stored.
+   * @throws The same codes as {@link Table.put}, except `conflict`.
+   * @example
+   * ```ts
+   * await stock.putAll(Object.entries({ tea: 12, coffee: 7 }))
+   * ```
+   */
+  putAll(entries: Iterable<readonly [key: string, value: V]>, options?: Wait): Promise<void>
+  /**
    * Deletes an entry, and resolves with whether it existed. A user who may not read always gets `true`.
    *
    * @throws `conflict` if `ifVersion` is given and the entry has another version or does not exist.
@@ -145,6 +159,8 @@ export interface Table<V = Json> {
 }
 
 const KEYS_MAX = 10_000
+/** The writes of one `putAll` that are in flight. */
+const PUTS_AT_ONCE = 2000
 const VALUE_BYTES_MAX: number = TABLE_VALUE_BYTES_MAX - WRITE_ID_BYTES
 const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 100, growth: 2 }
 /** A version that no entry has. */
@@ -164,8 +180,9 @@ export class TableHandle<V> implements Table<V> {
     checkOptions('table()', options, { schema: true, codec: true })
     checkSynchronous('table()', options.codec)
     this.#context = context
-    this.#segment = new TableSegment(context, name)
-    this.name = this.#segment.table
+    this.name = scopedName(name.scope, name.name)
+    this.#segment = context.tableSegments.get(this.name) ?? new TableSegment(context, name)
+    context.tableSegments.set(this.name, this.#segment)
     this.#form = valueForm(this.name, options)
   }
 
@@ -191,6 +208,28 @@ export class TableHandle<V> implements Table<V> {
     checkOptions('put()', options, { ifVersion: true, signal: true })
     const encoded = this.#encode(this.#form.check(value))
     return String(await this.#set(key, encoded, options))
+  }
+
+  async putAll(entries: Iterable<readonly [string, V]>, options: Wait = {}): Promise<void> {
+    checkOptions('putAll()', options, { signal: true })
+    const problem =
+      'putAll() takes pairs of a key and a value, such as a Map or the result of Object.entries()'
+    if (typeof entries?.[Symbol.iterator] !== 'function') throw invalidArgument(problem)
+    const encoded = new Map<string, Buffer>()
+    for (const pair of entries) {
+      if (!Array.isArray(pair) || pair.length !== 2) throw invalidArgument(problem)
+      keyOf(pair[0])
+      encoded.set(pair[0], this.#encode(this.#form.check(pair[1])))
+    }
+    await abortableWrite(this.name, options.signal, async (all) => {
+      options.signal?.throwIfAborted()
+      all.mayBeStored = true
+      await inParallel(
+        [...encoded],
+        PUTS_AT_ONCE,
+        async ([key, value]) => void (await this.#set(key, value, options)),
+      )
+    })
   }
 
   async delete(key: string, options: Wait & { ifVersion?: string | undefined } = {}): Promise<boolean> {

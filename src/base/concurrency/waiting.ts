@@ -67,7 +67,7 @@ interface Waiting {
 const waitingFor = new WeakMap<AbortSignal, Waiting>()
 
 /** Registers an abort callback on a signal that has not aborted yet. Returns a function that unregisters it. */
-function onAborted(signal: AbortSignal, callback: () => void): () => void {
+export function onAborted(signal: AbortSignal, callback: () => void): () => void {
   const waiting = waitingFor.get(signal) ?? beginToWait(signal)
   const { callbacks, onAbort } = waiting
   callbacks.add(callback)

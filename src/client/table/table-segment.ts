@@ -1,4 +1,6 @@
-/** The table segment behind a `Table`: finds, creates and reads it, and writes to it at most once per call. */
+/** The table segment behind a `Table`: finds, creates and reads it, and writes to it at most once per call. Calls of one tick share their requests. */
+import { JoinedCalls, sharedCalls } from '../../base/concurrency/joined-calls.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { Random } from '../../base/host.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import {
@@ -21,8 +23,11 @@ import type { StoreContext } from '../store-context.ts'
 import {
   isConditionFailure,
   isSegmentError,
+  SegmentError,
+  type SegmentErrorCode,
   type TableCondition,
   type TableEntry,
+  type TableUpdate,
   unlessMissing,
   type Wait,
 } from '../wire/segment-calls.ts'
@@ -36,6 +41,20 @@ export function newWriteId(random: Random): Buffer {
 
 const PAGE_ENTRIES = 1000
 const ZERO = Buffer.of(0)
+/** What calls put into one request. A larger call has one of its own. */
+const JOINED = { keys: 1000, bytes: 1024 * 1024 }
+/** These refusals change nothing, and may spare other keys. */
+const OF_ITEM: ReadonlySet<SegmentErrorCode> = new Set([
+  'bad-key-version',
+  'no-such-key',
+  'invalid',
+  'disk-full',
+  'memory-full',
+  'quota-exceeded',
+])
+
+type Entries = readonly (TableEntry | undefined)[]
+type Shared<R> = (signal: Wait['signal']) => Promise<R>
 
 export interface Write {
   readonly key: Buffer
@@ -66,16 +85,51 @@ export class TableSegment {
   readonly #scoped: ScopedName
   /** Whether the segment has been seen, and is of the right kind. */
   #isKnown = false
+  readonly #id: Shared<Long | undefined>
+  /** Grows with every change. */
+  readonly #length: Shared<number | undefined>
+  readonly #create: Shared<void>
+  readonly #reads: JoinedCalls<readonly Buffer[], Entries>
+  /** A request has each key once, because a store's writes to one key take turns. */
+  readonly #puts: JoinedCalls<TableUpdate, Long>
+  readonly #removals: JoinedCalls<Omit<TableUpdate, 'value'>, void>
 
   constructor(context: StoreContext, scoped: ScopedName) {
     this.#context = context
     this.#scoped = { scope: scoped.scope, name: storedName(scoped.name) }
     this.table = scopedName(scoped.scope, scoped.name)
     this.name = segmentNameOfId(scoped.scope, tableStreamOf(this.#scoped.name), 0n)
+    const { clock } = context.host
+    const { segments } = context
+    this.#id = sharedCalls(clock, (wait) => this.#findId(wait))
+    this.#length = sharedCalls(
+      clock,
+      async (wait) => (await this.#unlessMissing(segments.segmentState(this.name, wait)))?.writeOffset,
+    )
+    this.#create = sharedCalls(clock, (wait) => this.#createTable(wait))
+    this.#reads = new JoinedCalls(clock, {
+      send: (lists, wait) => this.#readAll(lists, wait),
+      shareOf: (keys) => keys.length / JOINED.keys,
+      mayBeOfItem,
+    })
+    this.#puts = new JoinedCalls(clock, {
+      send: (puts, wait) => segments.updateTable(this.name, puts, wait),
+      shareOf: ({ key, value }) => Math.max(1 / JOINED.keys, (key.length + value.length) / JOINED.bytes),
+      mayBeOfItem,
+    })
+    this.#removals = new JoinedCalls(clock, {
+      send: (keys, wait) => segments.removeFromTable(this.name, keys, wait).then(() => []),
+      shareOf: () => 1 / JOINED.keys,
+      mayBeOfItem,
+    })
   }
 
   /** Differs for each table that ever had this name. Undefined if there is none now. */
-  async id(wait: Wait): Promise<Long | undefined> {
+  id({ signal }: Wait): Promise<Long | undefined> {
+    return this.#id(signal)
+  }
+
+  async #findId(wait: Wait): Promise<Long | undefined> {
     const { segments, controller } = this.#context
     const id = await this.#unlessMissing(
       segments.attribute(this.name, TABLE_ID, wait).then((one) => one ?? 'other'),
@@ -92,16 +146,17 @@ export class TableSegment {
     return undefined
   }
 
-  /** Grows with every change. */
-  async #length(wait: Wait): Promise<number | undefined> {
-    return (await this.#unlessMissing(this.#context.segments.segmentState(this.name, wait)))?.writeOffset
+  /** Reads the keys atomically. */
+  read(keys: readonly Buffer[], { signal }: Wait): Promise<Entries> {
+    return orAborted(this.#reads.call(keys, signal), signal)
   }
 
-  async read(keys: readonly Buffer[], wait: Wait): Promise<readonly (TableEntry | undefined)[]> {
+  async #readAll(lists: readonly (readonly Buffer[])[], wait: Wait): Promise<Entries[]> {
+    const { segments } = this.#context
     const exists = this.#isKnown || (await this.id(wait)) !== undefined
-    const entries =
-      exists && (await this.#unlessMissing(this.#context.segments.readTable(this.name, keys, wait)))
-    return entries || keys.map(() => undefined)
+    const entries = exists && (await this.#unlessMissing(segments.readTable(this.name, lists.flat(), wait)))
+    let next = 0
+    return lists.map((keys) => keys.map(() => (entries ? entries[next++] : undefined)))
   }
 
   /** Lists entries in key order. Rejects `table-not-found` unless every page is from the table with this id. */
@@ -148,10 +203,10 @@ export class TableSegment {
       if (!this.#isKnown && (await this.id(wait)) === undefined) {
         if (typeof condition !== 'string') return 'conflict'
         if (value === undefined) return 'deleted'
-        await this.#create(wait)
+        await this.#create(wait.signal)
         continue
       }
-      const length = condition === 'absent' ? await this.#length(wait) : undefined
+      const length = condition === 'absent' ? await this.#length(wait.signal) : undefined
       wait.signal?.throwIfAborted()
       wait.mayBeStored = true
       try {
@@ -170,7 +225,7 @@ export class TableSegment {
   }
 
   async ensure(wait: Wait): Promise<void> {
-    if ((await this.id(wait)) === undefined) await this.#create(wait)
+    if ((await this.id(wait)) === undefined) await this.#create(wait.signal)
   }
 
   /** Resolves with whether the table existed. */
@@ -184,11 +239,9 @@ export class TableSegment {
   }
 
   async #send({ key, value, condition }: Write, wait: Wait): Promise<Long | 'deleted' | 'conflict'> {
-    const { segments } = this.#context
     try {
-      if (value !== undefined)
-        return (await segments.updateTable(this.name, [{ key, value, condition }], wait))[0]!
-      await segments.removeFromTable(this.name, [{ key, condition }], wait)
+      if (value !== undefined) return await this.#puts.call({ key, value, condition }, wait.signal)
+      await this.#removals.call({ key, condition }, wait.signal)
       return 'deleted'
     } catch (error) {
       if (isConditionFailure(error)) return 'conflict'
@@ -209,7 +262,7 @@ export class TableSegment {
       // A version never returns, but absence does: another client may have deleted the entry that this write stored.
       const isUnchanged =
         condition === 'absent'
-          ? entry === undefined && length === (await this.#length(wait))
+          ? entry === undefined && length === (await this.#length(wait.signal))
           : entry?.version === condition
       if (!isUnchanged) throw new Error('the table has changed since')
       const outcome = await this.#send(write, wait).catch((error: unknown) => {
@@ -220,7 +273,7 @@ export class TableSegment {
     }
   }
 
-  async #create(wait: Wait): Promise<void> {
+  async #createTable(wait: Wait): Promise<void> {
     const { segments, controller } = this.#context
     const { scope } = this.#scoped
     // Permission to create a table does not imply permission to create its scope.
@@ -263,4 +316,8 @@ export class TableSegment {
     const problem = `The write to key '${key.toString()}' of table ${this.table} may or may not have been applied: its reply was lost, and ${why}`
     return new MillraceError('unknown-outcome', problem, { stream: this.table, cause })
   }
+}
+
+function mayBeOfItem(error: unknown): boolean {
+  return error instanceof SegmentError && OF_ITEM.has(error.code)
 }

@@ -1,0 +1,110 @@
+/** Makes one request of the calls of one tick. Each call still gets its own answer, error and abort. */
+import type { Clock } from '../host.ts'
+import { onAborted, orAborted } from './waiting.ts'
+
+export interface Joining<T, R> {
+  /** Resolves with a result for each item. The signal aborts once those of all callers have. */
+  readonly send: (
+    items: readonly T[],
+    wait: { readonly signal: AbortSignal | undefined },
+  ) => Promise<readonly R[]>
+  /** The part of a request that an item fills, where 1 is all of it. Default: 0. */
+  readonly shareOf?: (item: T) => number
+  /** Whether the request has changed nothing, and one item may be the cause. Its halves are then sent again. */
+  readonly mayBeOfItem?: (error: unknown) => boolean
+}
+
+interface Call<T, R> {
+  readonly item: T
+  readonly signal: AbortSignal | undefined
+  readonly resolve: (result: R) => void
+  readonly reject: (error: unknown) => void
+}
+
+export class JoinedCalls<T, R> {
+  readonly #clock: Pick<Clock, 'afterMicrotasks' | 'defer'>
+  readonly #joining: Joining<T, R>
+  /** A flush is scheduled unless this is empty. */
+  #waiting: Call<T, R>[] = []
+
+  constructor(clock: Pick<Clock, 'afterMicrotasks' | 'defer'>, joining: Joining<T, R>) {
+    this.#clock = clock
+    this.#joining = joining
+  }
+
+  /**
+   * A call never joins a request that is in flight, because that may have missed a change. An item is not sent after its abort.
+   * Once it is sent, the call lasts as long as the request, so that the caller knows when it can no longer take effect.
+   */
+  call(item: T, signal?: AbortSignal): Promise<R> {
+    if (this.#waiting.length === 0)
+      (this.#clock.afterMicrotasks ?? this.#clock.defer).call(this.#clock, this.#flush)
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ item, signal, resolve, reject })
+    })
+  }
+
+  readonly #flush = (): void => {
+    const calls = this.#waiting
+    this.#waiting = []
+    let first = 0
+    let share = 0
+    for (const [nth, { item }] of calls.entries()) {
+      const own = this.#joining.shareOf?.(item) ?? 0
+      if (share + own > 1 && nth > first) {
+        void this.#send(calls.slice(first, nth))
+        first = nth
+        share = 0
+      }
+      share += own
+    }
+    void this.#send(calls.slice(first))
+  }
+
+  async #send(all: readonly Call<T, R>[]): Promise<void> {
+    const calls = all.filter(({ signal }) => signal?.aborted !== true)
+    if (calls.length < all.length)
+      for (const { signal, reject } of all) if (signal?.aborted) reject(signal.reason)
+    if (calls.length === 0) return
+    using wait = untilAllAborted(calls)
+    try {
+      const items = calls.map(({ item }) => item)
+      const results = await this.#joining.send(items, wait)
+      calls.forEach(({ resolve }, nth) => resolve(results[nth]!))
+    } catch (error) {
+      const isAbort = wait.signal?.aborted === true && error === wait.signal.reason
+      if (isAbort || calls.length === 1 || this.#joining.mayBeOfItem?.(error) !== true)
+        return calls.forEach(({ signal, reject }) => reject(isAbort ? signal!.reason : error))
+      const half = calls.length >> 1
+      void this.#send(calls.slice(0, half))
+      void this.#send(calls.slice(half))
+    }
+  }
+}
+
+/** For calls without arguments, which share one result. */
+export function sharedCalls<R>(
+  clock: Pick<Clock, 'afterMicrotasks' | 'defer'>,
+  send: (wait: { readonly signal: AbortSignal | undefined }) => Promise<R>,
+): (signal: AbortSignal | undefined) => Promise<R> {
+  const calls = new JoinedCalls<undefined, R>(clock, {
+    send: async (items, wait) => Array<R>(items.length).fill(await send(wait)),
+  })
+  return (signal) => orAborted(calls.call(undefined, signal), signal)
+}
+
+function untilAllAborted(
+  calls: readonly { readonly signal: AbortSignal | undefined }[],
+): Disposable & { readonly signal: AbortSignal | undefined } {
+  const left = new Set<AbortSignal | undefined>()
+  for (const { signal } of calls) left.add(signal)
+  if (left.has(undefined)) return { signal: undefined, [Symbol.dispose]: () => undefined }
+  const all = new AbortController()
+  const ends = Array.from(left, (signal) =>
+    onAborted(signal!, () => {
+      left.delete(signal)
+      if (left.size === 0) all.abort(signal!.reason)
+    }),
+  )
+  return { signal: all.signal, [Symbol.dispose]: () => ends.forEach((end) => end()) }
+}
