@@ -1,5 +1,6 @@
 /** The connections, meters and lifetime of one store. Readers, writers and workers need them, and store-context.ts adds their own state. */
 import type { Host } from '../base/host.ts'
+import type { CallsByName } from '../base/concurrency/joined-calls.ts'
 import type { KeyedQueue } from '../base/concurrency/queues.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import type { Report } from './diagnostics.ts'
@@ -52,6 +53,8 @@ export interface ClientContext {
   readonly closing: AbortSignal
   /** Serializes policy updates per stream, table writes per key, and the searches of `ifTail` per segment. */
   readonly updates: KeyedQueue
+  /** The calls of this tick that share their requests. */
+  readonly joined: CallsByName
   /** The application's open writers, readers and transactions. They are closed with the store. */
   readonly open: Set<Closeable>
   /** See `StoreParts`. */

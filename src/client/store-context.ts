@@ -1,6 +1,4 @@
 /** State shared by all streams, readers, writers and transactions of one store. */
-import type { LruCache } from '../base/collections/lru.ts'
-import type { TableSegment } from './table/table-segment.ts'
 import type { QueueContext } from './queue/workers.ts'
 import type { IfTailContext } from './write/if-tail.ts'
 import type { EventSink } from './write/event-sink.ts'
@@ -25,8 +23,6 @@ export interface StoreContext extends IfTailContext, QueueContext {
   readonly hasManyCallers: boolean
   readonly plannedOutputs: PlannedOutputs
   readonly possibleOutputs: PossibleOutputs
-  /** By the table's name. The calls of all handles of a table share their requests. */
-  readonly tableSegments: LruCache<string, TableSegment>
   /** The running iterations of `table.watch`, which this store's own writes wake. */
   readonly tableWatchers: Set<{ readonly segment: string; readonly wake: () => void }>
 }

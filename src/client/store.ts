@@ -1,7 +1,7 @@
 /** The `Store` that `open` and `connect` return. */
 import { withWrittenFields } from '../protocol/names.ts'
 import type { Host } from '../base/host.ts'
-import { LruCache } from '../base/collections/lru.ts'
+import { CallsByName } from '../base/concurrency/joined-calls.ts'
 import { KeyedQueue } from '../base/concurrency/queues.ts'
 import { sleep } from '../base/concurrency/waiting.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
@@ -272,7 +272,6 @@ const GROUP_KEEP_ALIVE_MS = 1000
 /** How long `close` waits for pending writes, and then for the writers' last times. */
 const CLOSE_MS_MAX = 5000
 const CLOSE_STEP_MS = 5
-const TABLES_KEPT = 256
 
 /** Connects lazily, on the first call. */
 export function createStore(parts: StoreParts): Store {
@@ -345,9 +344,9 @@ class StoreHandle implements Store {
       idleAuthors: [],
       writesInDoubt: new Set(),
       updates: new KeyedQueue(),
+      joined: new CallsByName(host.clock),
       open: new Set(),
       sharedReads: new Map(),
-      tableSegments: new LruCache(TABLES_KEPT),
       tableWatchers: new Set(),
       plannedOutputs: new PlannedOutputs(),
       possibleOutputs: new PossibleOutputs(),

@@ -374,7 +374,10 @@ export class StreamHandle<T> implements Stream<T> {
   async #ifKindFits<R>(call: () => Promise<R>, { signal }: Wait): Promise<R> {
     const metadata = this.#metadata
     const { guard } = this.#writes.creation
-    const [first] = guard.acceptsAll ? [] : await metadata.current({ signal })
+    const { joined } = this.#context
+    const [first] = guard.acceptsAll
+      ? []
+      : await joined.share(`current ${metadata.stream}`, signal, (wait) => metadata.current(wait))
     const conflict = first && guard.refusalOf(first.kind, metadata.ofSegment(first.name) === metadata)
     if (conflict !== undefined) throw conflict
     return call()

@@ -110,9 +110,15 @@ export async function cutAt<T>(
   const { signal, format } = options
   if (format !== undefined && format !== 'pravega')
     throw invalidArgument(`format must be 'pravega' or omitted, not '${String(format)}'`)
-  const cuts = await orCreateIfAsked(handle, () => seek(handle, at, { signal }), options)
-  if (format === 'pravega') return showPravegaCuts(cuts)
-  return showCuts(await allWithTags(metadata, context.segments, cuts, { signal }))
+  const find = async (wait: Wait): Promise<StreamCut> => {
+    const cuts = await seek(handle, at, wait)
+    if (format === 'pravega') return showPravegaCuts(cuts)
+    return showCuts(await allWithTags(metadata, context.segments, cuts, wait))
+  }
+  // Each write with `ifTail` asks for the tail first.
+  const findTail = (): Promise<StreamCut> =>
+    context.joined.share(`tail ${format} ${metadata.stream}`, signal, find)
+  return orCreateIfAsked(handle, at === 'tail' ? findTail : () => find({ signal }), options)
 }
 
 /** Lists the ranges of segments between two positions. */

@@ -3,7 +3,7 @@ import { lazyModule } from '../base/lazy.ts'
 import { inParallel } from '../base/concurrency/queues.ts'
 import { anyOf, Backoff, type Pauses } from '../base/concurrency/waiting.ts'
 import { TABLE_VALUE_BYTES_MAX } from '../protocol/limits.ts'
-import { type ScopedName, scopedName } from '../protocol/names.ts'
+import type { ScopedName } from '../protocol/names.ts'
 import type { Long } from '../protocol/wire/commands.ts'
 import {
   abortableWrite,
@@ -19,7 +19,7 @@ import type { StoreContext } from './store-context.ts'
 import { type Codec, type Json, type ValueForm, valueForm } from './values.ts'
 import { isSegmentError, type TableCondition, type TableEntry, type Wait } from './wire/segment-calls.ts'
 import { keyOf } from './table/keys.ts'
-import { type KeyBounds, TableSegment, WRITE_ID_BYTES } from './table/table-segment.ts'
+import { type KeyBounds, type TableSegment, tableSegmentOf, WRITE_ID_BYTES } from './table/table-segment.ts'
 import { watchTable } from './table/watch.ts'
 import type { TableParts } from './steps/handles.ts'
 import type { Step } from './steps/step.ts'
@@ -180,9 +180,8 @@ export class TableHandle<V> implements Table<V> {
     checkOptions('table()', options, { schema: true, codec: true })
     checkSynchronous('table()', options.codec)
     this.#context = context
-    this.name = scopedName(name.scope, name.name)
-    this.#segment = context.tableSegments.get(this.name) ?? new TableSegment(context, name)
-    context.tableSegments.set(this.name, this.#segment)
+    this.#segment = tableSegmentOf(context, name)
+    this.name = this.#segment.table
     this.#form = valueForm(this.name, options)
   }
 

@@ -17,6 +17,7 @@ import {
   FIXED_KEY_BYTES_MAX,
   IDEMPOTENCY_KEY_BYTES_MAX,
   IDEMPOTENCY_MS_MIN,
+  TRANSACTION_KEYS_MAX,
   SEGMENTS_MAX,
 } from '../protocol/limits.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
@@ -149,7 +150,19 @@ export function tableSettingsOf(config: KeyValueTableConfig): TableSettings {
   return { primaryKeyLength, secondaryKeyLength, rolloverSizeBytes }
 }
 
-export function checkedIdempotency({ key, digest }: Idempotency): Idempotency {
+export function checkedKeys(keys: readonly Idempotency[]): Idempotency[] {
+  check(
+    keys.length <= TRANSACTION_KEYS_MAX,
+    `A transaction has at most ${TRANSACTION_KEYS_MAX} idempotency keys, not ${keys.length}`,
+  )
+  check(
+    new Set(keys.map(({ key }) => key)).size === keys.length,
+    'The idempotency keys of a transaction must differ',
+  )
+  return keys.map(checkedIdempotency)
+}
+
+function checkedIdempotency({ key, digest }: Idempotency): Idempotency {
   const bytes = Buffer.byteLength(key)
   check(
     bytes >= 1 && bytes <= IDEMPOTENCY_KEY_BYTES_MAX,

@@ -17,6 +17,8 @@ export const FIXED_KEY_BYTES_MAX = 256
 
 /** In UTF-8. An event's pointer fits, whatever the name of its stream. */
 export const IDEMPOTENCY_KEY_BYTES_MAX = 1024
+/** The idempotency keys of one transaction. Its record holds them even if JSON needs six characters for each byte. */
+export const TRANSACTION_KEYS_MAX = 128
 /** A key must outlast the retries of its own write. */
 export const IDEMPOTENCY_MS_MIN = 1000
 

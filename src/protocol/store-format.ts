@@ -31,6 +31,8 @@ const ADDITIONS = {
   calendarsAndPeriods: [12, 'A `per` or a `period` in windows()', 'feature'],
   /** After a crash, format 11 could keep only some of them, and so lose or repeat the records of a batch. */
   linkedFrames: [12, "Storing a Kafka producer's records in a stream with one fsync", 'feature'],
+  /** After a crash, format 11 would keep only the first key, and store a repeat of the other writes twice. */
+  moreKeys: [12, 'One transaction for several writes with idempotency keys', 'feature'],
   /** For tests: stands in for an addition of the format after the newest. */
   next: [13, 'The addition of the next format', 'fix'],
 } as const

@@ -82,15 +82,49 @@ export class JoinedCalls<T, R> {
   }
 }
 
+type Send<R> = (wait: { readonly signal: AbortSignal | undefined }) => Promise<R>
+
 /** For calls without arguments, which share one result. */
 export function sharedCalls<R>(
   clock: Pick<Clock, 'afterMicrotasks' | 'defer'>,
-  send: (wait: { readonly signal: AbortSignal | undefined }) => Promise<R>,
+  send: Send<R>,
 ): (signal: AbortSignal | undefined) => Promise<R> {
-  const calls = new JoinedCalls<undefined, R>(clock, {
-    send: async (items, wait) => Array<R>(items.length).fill(await send(wait)),
-  })
+  const calls = new JoinedCalls(clock, sharing(send))
   return (signal) => orAborted(calls.call(undefined, signal), signal)
+}
+
+function sharing<R>(send: Send<R>): Joining<undefined, R> {
+  return { send: async (items, wait) => Array<R>(items.length).fill(await send(wait)) }
+}
+
+/**
+ * Joins the calls that have the same name. The first caller's request serves all. It waits for the input
+ * that has already arrived, so that the requests which a server has just received are joined, too.
+ */
+export class CallsByName {
+  readonly #clock: Pick<Clock, 'defer'>
+  readonly #waiting = new Map<string, unknown>()
+
+  constructor(clock: Pick<Clock, 'defer'>) {
+    this.#clock = clock
+  }
+
+  join<T, R>(name: string, joining: Joining<T, R>): JoinedCalls<T, R> {
+    const defer = (flush: () => void): void =>
+      this.#clock.defer(() => {
+        this.#waiting.delete(name)
+        flush()
+      })
+    return this.#waiting.getOrInsertComputed(name, () => new JoinedCalls({ defer }, joining)) as JoinedCalls<
+      T,
+      R
+    >
+  }
+
+  /** See `sharedCalls`. */
+  share<R>(name: string, signal: AbortSignal | undefined, send: Send<R>): Promise<R> {
+    return orAborted(this.join(name, sharing(send)).call(undefined, signal), signal)
+  }
 }
 
 function untilAllAborted(

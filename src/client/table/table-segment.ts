@@ -1,4 +1,5 @@
 /** The table segment behind a `Table`: finds, creates and reads it, and writes to it at most once per call. Calls of one tick share their requests. */
+import { LruCache } from '../../base/collections/lru.ts'
 import { JoinedCalls, sharedCalls } from '../../base/concurrency/joined-calls.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { Random } from '../../base/host.ts'
@@ -75,6 +76,18 @@ export interface KeyChange {
   readonly key: string
   /** Undefined after a deletion. */
   readonly entry: TableEntry | undefined
+}
+
+const TABLES_KEPT = 256
+const recent = new WeakMap<StoreContext, LruCache<string, TableSegment>>()
+
+/** The handles of a table get the same object, so that their calls share requests. */
+export function tableSegmentOf(context: StoreContext, scoped: ScopedName): TableSegment {
+  const tables = recent.getOrInsertComputed(context, () => new LruCache(TABLES_KEPT))
+  const name = scopedName(scoped.scope, scoped.name)
+  const segment = tables.get(name) ?? new TableSegment(context, scoped)
+  tables.set(name, segment)
+  return segment
 }
 
 export class TableSegment {

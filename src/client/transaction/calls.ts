@@ -80,7 +80,7 @@ const TRIES_MAX = 6
 
 type EndCall = 'commitTransaction' | 'abortTransaction'
 
-export interface Begun extends Pick<CreateTxnResponse, 'keyState' | 'output'> {
+export interface Begun extends Pick<CreateTxnResponse, 'keyState' | 'keyStates' | 'output'> {
   /** The name by which it was begun, which can be an alias or a set. */
   readonly requested: string
   readonly calls: TransactionCalls
@@ -92,7 +92,7 @@ export async function beginTransaction(
   parts: TransactionCallsParts,
   leaseMs: number,
   { signal }: Wait,
-  terms?: Pick<CreateTxnRequest, 'idempotency' | 'decidedBy'>,
+  terms?: Pick<CreateTxnRequest, 'idempotency' | 'moreKeys' | 'decidedBy'>,
 ): Promise<Begun> {
   const { controller, metadata } = parts
   const request = {
@@ -101,7 +101,7 @@ export async function beginTransaction(
     scaleGracePeriod: 0n,
     ...terms,
   }
-  const { txnId, activeSegments, keyState, output } = await metadata
+  const { txnId, activeSegments, keyState, keyStates, output } = await metadata
     .unlessSealed(() => controller.createTransaction(request, { signal }), { signal })
     .catch((error: unknown) => {
       const isLimit = error instanceof ControllerError && error.code === 'failed-precondition'
@@ -116,6 +116,7 @@ export async function beginTransaction(
     calls: new TransactionCalls({ ...parts, metadata: own }, uuid, segments[0]?.expireAfterMs),
     segments,
     keyState,
+    keyStates,
     output,
   }
 }

@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith, order, withClient } from '../../test-support/harness/client.ts'
 import { securedServer } from '../../test-support/harness/secured-server.ts'
@@ -8,7 +8,8 @@ import { closeAndCheckLeaks } from '../../test-support/product/leak-check.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized } from '../../test-support/size.ts'
 import { testStore } from '../../testing/test-store/test-store.ts'
-import type { Store } from '../store.ts'
+import { isMillraceError } from '../errors.ts'
+import { contextOf, type Store } from '../store.ts'
 import type { Stream } from '../stream.ts'
 
 const paymentsOf = (store: Store): Stream<number> => store.stream<number>('shop/payments', { key: String })
@@ -202,4 +203,135 @@ test('idempotencyKey: racing clients store each write once, through lost replies
       await closeAndCheckLeaks(world, stores)
       await server.stopAndCheckLeaks()
     })
+})
+
+const HUNDRED = [...Array(100).keys()]
+
+function pay(
+  store: Store,
+  n: number,
+  options: { signal?: AbortSignal; idempotencyKey?: string } = {},
+): Promise<string> {
+  return paymentsOf(store)
+    .write(n, { idempotencyKey: `k${n}`, ...options })
+    .then(
+      () => 'done',
+      (error: Error) => (isMillraceError(error) ? error.code : error.message),
+    )
+}
+
+test('idempotencyKey: the writes of one tick share a transaction, and each gets its own answer', async (t) => {
+  await simulate(1, async (world) => {
+    const server = new CrashingServer(world)
+    await server.start()
+    const store = connect(world.node('client').host)
+    await Promise.all([pay(store, 0), pay(store, -1, { idempotencyKey: 'k50' })])
+    const begin = t.mock.method(contextOf(store).controller, 'createTransaction')
+    const outcomes = await Promise.all(HUNDRED.map((n) => pay(store, n)))
+    deepStrictEqual(
+      outcomes,
+      HUNDRED.map((n) => (n === 50 ? 'conflict' : 'done')),
+    )
+    strictEqual(begin.mock.callCount(), 1)
+    await server.crash()
+    for (const n of [1, 99]) strictEqual(await pay(store, n), 'done')
+    deepStrictEqual(await sorted(paymentsOf(store)), [-1, ...HUNDRED.filter((n) => n !== 50)])
+    await closeAndCheckLeaks(world, [store])
+    await server.stopAndCheckLeaks()
+  })
+})
+
+test('idempotencyKey: an abort at any moment ends only its own write, which is stored only after unknown-outcome', async () => {
+  await simulate(1, async (world) => {
+    const server = new CrashingServer(world)
+    await server.start()
+    const store = connect(world.node('client').host)
+    await pay(store, 0)
+    const seen = new Set<string>()
+    for (let round = 1; !seen.has('done'); round++) {
+      const [first, aborted, last] = [3 * round, 3 * round + 1, 3 * round + 2]
+      const stop = new AbortController()
+      const calls = [pay(store, first), pay(store, aborted, { signal: stop.signal }), pay(store, last)]
+      await world.sleep(0.1 * 1.3 ** round)
+      stop.abort(new Error('aborted'))
+      const [before, outcome, after] = await Promise.all(calls)
+      await world.sleep(1000)
+      const stored = (await sorted(paymentsOf(store))).filter((n) => n >= first)
+      deepStrictEqual([before, after], ['done', 'done'])
+      deepStrictEqual(stored, outcome === 'aborted' ? [first, last] : [first, aborted, last])
+      seen.add(outcome!)
+    }
+    deepStrictEqual([...seen].toSorted(), ['aborted', 'done', 'unknown-outcome'])
+    await closeAndCheckLeaks(world, [store])
+    await server.stopAndCheckLeaks()
+  })
+})
+
+test('idempotencyKey: a write that the stream refuses fails alone', async () => {
+  await using store = await testStore()
+  const bare = store.stream<number>('shop/bare', { key: null, create: { metadata: false } })
+  const calls = [0, 1, 2].map((n) =>
+    bare.write(n, { idempotencyKey: `k${n}`, ...(n === 1 && { headers: { a: 'b' } }) }),
+  )
+  deepStrictEqual(
+    (await Promise.allSettled(calls)).map(({ status }) => status),
+    ['fulfilled', 'rejected', 'fulfilled'],
+  )
+  await bare.seal()
+  const repeats = [2, 3].map((n) => bare.write(n, { idempotencyKey: `k${n}` }))
+  await Promise.all([repeats[0], rejects(repeats[1]!, failsWith('stream-sealed'))])
+  deepStrictEqual(await sorted(bare), [0, 2])
+})
+
+test('idempotencyKey: shared transactions with overlapping keys store each write once, through lost replies, crashes and scales', async () => {
+  for (let seed = 1; seed <= sized(3, 150); seed++)
+    await simulate(seed, async (world) => {
+      const { random } = world
+      const server = new CrashingServer(world)
+      await server.start()
+      const stores = [0, 1, 2].map((n) => connect(world.node(`client-${n}`).host))
+      const payments = paymentsOf(stores[0]!)
+      await payments.create({ scaling: { segments: 1 } })
+      world.network.conditions.breakChance = 0.02
+      const written = new Set<number>()
+      const work = async (store: Store): Promise<void> => {
+        for (let round = 0; round < 4; round++) {
+          await world.sleep(random.exponential(10))
+          const some = Array.from({ length: 5 }, () => 8 * round + random.integer(8))
+          for (const n of some) written.add(n)
+          deepStrictEqual(new Set(await Promise.all(some.map((n) => pay(store, n)))), new Set(['done']))
+        }
+      }
+      const disturb = async (): Promise<void> => {
+        for (let round = 0; round < 3; round++) {
+          await world.sleep(random.integer(60))
+          await (random.chance(0.5) ? server.crash() : payments.scale(1 + (round % 3)))
+        }
+      }
+      await Promise.all([...stores.map(work), disturb()])
+      world.network.conditions.breakChance = 0
+      deepStrictEqual(
+        await sorted(payments),
+        [...written].toSorted((a, b) => a - b),
+      )
+      await closeAndCheckLeaks(world, stores)
+      await server.stopAndCheckLeaks()
+    })
+})
+
+test('ifTail: the calls of one tick share their lookups, and each sees the writes before it', async (t) => {
+  await simulate(1, async (world) => {
+    const server = await securedServer(world, {})
+    const store = server.connect(undefined)
+    await paymentsOf(store).create()
+    const lookup = t.mock.method(contextOf(store).controller, 'getCurrentSegments')
+    const append = async (n: number): Promise<void> =>
+      paymentsOf(store).write(n, { ifTail: await paymentsOf(store).cut('tail') })
+    for (const round of [1, 2]) {
+      await Promise.all(HUNDRED.map(append))
+      ok(lookup.mock.callCount() <= 5 * round)
+    }
+    strictEqual((await sorted(paymentsOf(store))).length, 200)
+    await server.close()
+  })
 })

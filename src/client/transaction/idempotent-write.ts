@@ -1,21 +1,43 @@
-/** Writes with `idempotencyKey`: a transaction that the controller commits only if none with that key was committed. */
+/**
+ * Writes with `idempotencyKey`: a transaction that the controller commits only if none with one of its keys was committed.
+ * The writes of one tick share their first attempt. A write that this leaves unsettled continues alone, and so gets its own error.
+ */
 import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import { STREAM_TOKEN_TRANSACTIONS } from '../../protocol/access/stream-token-rights.ts'
-import { IDEMPOTENCY_KEY_BYTES_MAX } from '../../protocol/limits.ts'
+import type { Idempotency, KeyState } from '../../protocol/controller/messages.ts'
+import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX } from '../../protocol/limits.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
-import { type ErrorCode, invalidArgument, isMillraceError, MillraceError, type Sending } from '../errors.ts'
+import {
+  asMillraceError,
+  type ErrorCode,
+  invalidArgument,
+  isMillraceError,
+  MillraceError,
+  type Sending,
+} from '../errors.ts'
 import type { EventForm } from '../read/events.ts'
 import type { EncodedEvent } from '../write/event-pusher.ts'
-import { beginTransaction } from './calls.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import { type Begun, beginTransaction } from './calls.ts'
 import { TransactionHandle, type TransactionParts } from './transaction.ts'
 import { keyIn } from '../events/event-metadata.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
 
 /** The transaction lost to another with the same key, or its lease or outcome was lost. The key tells what happened. */
 const ASK_AGAIN: readonly ErrorCode[] = ['txn-aborted', 'txn-not-found', 'unknown-outcome']
+/** Each write would fail alone in the same way. */
+const OF_ALL: readonly ErrorCode[] = ['stream-not-found', 'unavailable', 'unauthorized', 'closed']
 const TRIES_MAX = 6
 /** The longest that every caller may have. */
 const LEASE_MS = STREAM_TOKEN_TRANSACTIONS.leaseMs
+/** A larger write gains nothing from sharing, and would delay the others. */
+const SHARED_BYTES_MAX = 1024 * 1024
+
+interface KeyedWrite {
+  readonly events: readonly EncodedEvent[]
+  readonly idempotency: Idempotency
+  readonly sending: Sending
+}
 
 /** Resolves when the events are readable, whichever call stored them. Rejects `conflict` and `unsupported`. */
 export async function writeOnce<T>(
@@ -25,43 +47,105 @@ export async function writeOnce<T>(
   sending: Sending,
 ): Promise<void> {
   const { signal } = sending
-  const { host, closing } = parts.context
+  const { host, closing, joined } = parts.context
   const { stream } = parts.calls.metadata
   checkKey(key)
-  const idempotency = { key, digest: digestOf(events) }
+  const write = { events, idempotency: { key, digest: digestOf(events) }, sending }
+  const send = (writes: readonly KeyedWrite[], wait: Wait): Promise<KeyState[]> =>
+    firstAttempt(parts, writes, wait)
+  // A handle without keys routes its events in another way.
+  const name = `${parts.form.keyOf === null ? 'write without keys' : 'write'} ${stream}`
+  let outcome = await joined.join(name, { send, shareOf }).call(write, signal)
+  for (let tries = 1, backoff: Backoff | undefined; outcome === 'unused' || outcome === 'committing';) {
+    await backoff?.wait(signal, closing)
+    backoff ??= new Backoff(host, UNTIL_DONE)
+    signal?.throwIfAborted()
+    try {
+      outcome = (await attempt(parts, [write], { signal }))[0]!
+    } catch (error) {
+      if (!asksAgain(error) || ++tries === TRIES_MAX) throw error
+    }
+  }
+  if (outcome === 'committed') return
+  const problem = `Nothing was written: the idempotency key '${key}' was already used for other events of ${stream}, or with another delayMs or notBefore. If this call repeats that write, it is stored already. Use a new key for new events`
+  throw new MillraceError('conflict', problem, { stream })
+}
+
+function shareOf({ events }: KeyedWrite): number {
+  const bytes = events.reduce((sum, event) => sum + event.bytes.length, 0)
+  return Math.max(1 / TRANSACTION_KEYS_MAX, bytes / SHARED_BYTES_MAX)
+}
+
+async function firstAttempt<T>(
+  parts: TransactionParts<T>,
+  writes: readonly KeyedWrite[],
+  wait: Wait,
+): Promise<KeyState[]> {
+  const byKey = new Map<string, KeyedWrite>()
+  for (const write of writes) byKey.getOrInsert(write.idempotency.key, write)
+  const distinct = [...byKey.values()]
+  const outcomes = await attempt(parts, distinct, wait).catch((error: unknown) => {
+    const failure = asMillraceError(error, parts.form.stream)
+    const isOfAll = isMillraceError(failure) && OF_ALL.includes(failure.code)
+    if (isOfAll || (writes.length === 1 && !asksAgain(error))) throw error
+    return []
+  })
+  const settled = new Map(outcomes.map((outcome, nth) => [distinct[nth], outcome]))
+  return writes.map((write) => settled.get(write) ?? 'unused')
+}
+
+/** Resolves with the outcomes of the first writes. A server of an earlier format takes only one. */
+async function attempt<T>(
+  parts: TransactionParts<T>,
+  writes: readonly KeyedWrite[],
+  wait: Wait,
+): Promise<KeyState[]> {
+  const [idempotency, ...moreKeys] = writes.map((write) => write.idempotency)
+  const {
+    keyState,
+    keyStates = [],
+    ...begun
+  } = await beginTransaction(parts.calls, LEASE_MS, wait, { idempotency, moreKeys })
+  if (!keyState) {
+    await using _transaction = transactionOf(parts, begun, writes[0]!)
+    const { stream } = parts.calls.metadata
+    const problem = `Nothing was written to ${stream}: the server does not support idempotencyKey. It needs a current version of Millrace`
+    throw new MillraceError('unsupported', problem, { stream })
+  }
+  const states = keyStates.length > 0 ? [...keyStates] : [keyState]
+  for (const [nth, state] of states.entries())
+    writes[nth]!.sending.mayBeStored ||= state === 'committed' || state === 'committing'
+  if (keyState !== 'unused') return states
+  const taken = writes.filter((_, nth) => states[nth] === 'unused')
+  await using transaction = transactionOf(parts, begun, taken[0]!)
+  await transaction.writeAll(
+    taken.flatMap(({ events }) => events),
+    wait,
+  )
+  // A write that rejects with its signal's reason is never stored.
+  for (const { sending } of taken) sending.signal?.throwIfAborted()
+  for (const { sending } of taken) sending.mayBeStored = true
+  await transaction.commit(wait)
+  return states.map((state) => (state === 'unused' ? 'committed' : state))
+}
+
+function transactionOf<T>(
+  parts: TransactionParts<T>,
+  begun: Begun,
+  first: KeyedWrite,
+): TransactionHandle<EncodedEvent> {
   const form: EventForm<EncodedEvent> = {
-    stream,
+    stream: parts.calls.metadata.stream,
     values: { check: (event) => event, encode: ({ bytes }) => bytes, decode: unused },
     keyOf: parts.form.keyOf === null ? null : undefined,
     metadataOf: ({ metadata }) => metadata,
   }
-  const backoff = new Backoff(host, UNTIL_DONE)
-  for (let tries = 0; ; await backoff.wait(signal, closing)) {
-    const { keyState, ...begun } = await beginTransaction(parts.calls, LEASE_MS, { signal }, { idempotency })
-    sending.mayBeStored ||= keyState === 'committed' || keyState === 'committing'
-    if (keyState === 'committed') return
-    if (keyState === 'committing') continue
-    if (keyState === 'conflict') {
-      const problem = `Nothing was written: the idempotency key '${key}' was already used for other events of ${stream}, or with another delayMs or notBefore. If this call repeats that write, it is stored already. Use a new key for new events`
-      throw new MillraceError('conflict', problem, { stream })
-    }
-    await using transaction = new TransactionHandle(
-      { ...parts, form },
-      { ...begun, leaseMs: LEASE_MS, isNew: true, keylessHash: routingKeyHash(key) },
-    )
-    try {
-      if (keyState !== 'unused') {
-        const problem = `Nothing was written to ${stream}: the server does not support idempotencyKey. It needs a current version of Millrace`
-        throw new MillraceError('unsupported', problem, { stream })
-      }
-      await transaction.writeAll(events, { signal })
-      signal?.throwIfAborted()
-      sending.mayBeStored = true
-      return await transaction.commit({ signal })
-    } catch (error) {
-      if (!isMillraceError(error) || !ASK_AGAIN.includes(error.code) || ++tries === TRIES_MAX) throw error
-    }
-  }
+  const keylessHash = routingKeyHash(first.idempotency.key)
+  return new TransactionHandle({ ...parts, form }, { ...begun, leaseMs: LEASE_MS, isNew: true, keylessHash })
+}
+
+function asksAgain(error: unknown): boolean {
+  return isMillraceError(error) && ASK_AGAIN.includes(error.code)
 }
 
 function checkKey(key: unknown): void {

@@ -233,7 +233,9 @@ class ConditionalWrite<T> {
 
   async #route(): Promise<Route> {
     const { context, metadata, guard } = this.#parts
-    const open = await metadata.writable(this.#wait)
+    const open = await context.joined.share(`writable ${metadata.stream}`, this.#wait.signal, (wait) =>
+      metadata.writable(wait),
+    )
     const target = metadata.ofSegment(open[0]!.name)
     const routing = new Routing(open)
     const conflict = guard.refusalOf(routing.kind, target === metadata)

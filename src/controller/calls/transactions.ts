@@ -19,7 +19,7 @@ import type { OutputIdentity } from '../../protocol/steps.ts'
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Expirer } from '../expiry/expirer.ts'
 import type { Scopes } from '../scopes.ts'
-import { checkedDecidedBy, checkedIdempotency } from '../requests.ts'
+import { checkedDecidedBy, checkedKeys } from '../requests.ts'
 import { firstNumber } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import { rangesOf } from './segments.ts'
@@ -27,7 +27,7 @@ import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
 import type { TransactionName } from '../transaction/record.ts'
 import { storedKeyOf } from '../transaction/stream-tokens.ts'
-import type { DecisionOutcome, Transactions } from '../transaction/transactions.ts'
+import { type DecisionOutcome, findUnused, type Transactions } from '../transaction/transactions.ts'
 
 type TransactionCalls = Pick<
   ControllerService,
@@ -53,7 +53,7 @@ export function transactionCalls(
   const shared = new WeakMap<object, readonly SegmentRange[]>()
 
   return {
-    async createTransaction({ streamInfo, lease, idempotency: asked, decidedBy }, call) {
+    async createTransaction({ streamInfo, lease, idempotency: asked, moreKeys = [], decidedBy }, call) {
       const issuer = issuerOf(call)
       if (issuer !== undefined && (!asked || lease > STREAM_TOKEN_TRANSACTIONS.leaseMs))
         throw new ControllerError(
@@ -65,21 +65,34 @@ export function transactionCalls(
           'invalid-argument',
           'The transaction of a step cannot have an idempotency key',
         )
-      const idempotency = asked && { ...checkedIdempotency(asked), key: storedKeyOf(asked.key, issuer) }
+      // The limits of stream tokens count transactions, so each of their writes has its own.
+      const takesMore = moreKeys.length > 0 && issuer === undefined && transactions.takesMoreKeys
+      const keys = checkedKeys(asked ? [asked, ...(takesMore ? moreKeys : [])] : []).map(
+        ({ key, digest }) => ({
+          key: storedKeyOf(key, issuer),
+          digest,
+        }),
+      )
       const { scope, stream } = streamInfo
       const open = await scopes.open(scope)
       if (open === undefined) throw new ControllerError('not-found', `There is no stream ${scope}/${stream}`)
-      const keyState =
-        idempotency &&
-        ((await transactions.findFormerKey(open, call?.formerMembers ?? [], idempotency)) ??
-          (await expirer.keepIfCommitted(streamInfo, () => transactions.findKey(open, stream, idempotency))))
-      if (keyState !== undefined)
-        return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments: [], delegationToken: '', keyState }
+      const inFormer = asked ? await transactions.findFormerKeys(open, call?.formerMembers ?? [], keys) : []
+      const keyStates = await findUnused(inFormer, keys, (unused) =>
+        expirer.keepIfCommitted(streamInfo, () => transactions.findKeys(open, stream, unused)),
+      )
+      const [idempotency, ...more] = keys.filter((_, nth) => keyStates[nth] === 'unused')
+      const ofKeys = asked && {
+        keyState: idempotency ? 'unused' : keyStates[0],
+        ...(takesMore && { keyStates }),
+      }
+      if (asked && !idempotency)
+        return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments: [], delegationToken: '', ...ofKeys }
       const { id, segments, record } = await transactions.create(open, stream, {
         issuer,
         leaseMs: Number(lease),
         ...(decidedBy && { decidedBy: checkedDecidedBy(decidedBy) }),
         ...(idempotency && { idempotency }),
+        ...(more.length > 0 && { moreKeys: more }),
       })
       const { high: highBits, low: lowBits } = longsOfUuid(id)
       const activeSegments = shared.get(segments) ?? rangesOf(streamInfo, segments, record)
@@ -88,7 +101,7 @@ export function transactionCalls(
         txnId: { highBits, lowBits },
         activeSegments,
         delegationToken: '',
-        ...(idempotency && { keyState: 'unused' }),
+        ...ofKeys,
         ...(decidedBy && { output: identityOf(record, clock.now()) }),
       }
     },

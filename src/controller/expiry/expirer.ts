@@ -114,12 +114,12 @@ export class Expirer implements ExpiryHooks {
     return !withFallbacks(EXPIRING_TABLE).some((table) => hasTable(table))
   }
 
-  /** Asks for the state of a transaction. After the answer `committed`, its stream stays for at least half a period. */
+  /** Asks for the state of a transaction, or for those of several. After an answer `committed`, their stream stays for at least half a period. */
   async keepIfCommitted<State>(name: StreamName, ask: () => Promise<State>): Promise<State> {
     const { scopes, streams, time } = this.#parts
     if (this.#isUnused()) return ask()
     const state = await ask()
-    const open = state === 'committed' ? await scopes.find(name.scope) : undefined
+    const open = [state].flat().some((one) => one === 'committed') ? await scopes.find(name.scope) : undefined
     if (open === undefined) return state
     const at = { ...open, stream: name.stream }
     const record = await streams.peek(at, at.stream)

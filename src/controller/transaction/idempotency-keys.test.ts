@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { BRIEF_KEY_MS, BRIEF_KEY_PREFIX } from '../../client/brief-keys.ts'
-import { createStore } from '../../client/store.ts'
+import { contextOf, createStore } from '../../client/store.ts'
 import { upgradeStore } from '../../maintenance/upgrade.ts'
 import { VERSION, writeIdentity } from '../../segment-store/identity.ts'
 import { startServer } from '../../server/server.ts'
@@ -136,6 +136,20 @@ test("idempotency keys: they hold for the stream's time, and those of pages for 
       },
       HOURS,
     )
+})
+
+test('idempotency keys: in a store of format 11, each write of a tick has its own transaction', async (t) => {
+  await simulate(1, async (world) => {
+    const { store, log, close } = await start(world, { version: 11 })
+    await log.create()
+    const commit = t.mock.method(contextOf(store).controller, 'commitTransaction')
+    await Promise.all([0, 1, 2].map((n) => log.write(n, { idempotencyKey: `${n}` })))
+    deepStrictEqual(
+      [commit.mock.callCount(), (await Array.fromAsync(log.read({ until: 'tail' }))).length],
+      [3, 3],
+    )
+    await close()
+  })
 })
 
 test('idempotency keys: a store of format 11 keeps its layout, and its keys hold after the upgrade', async () => {

@@ -9,7 +9,7 @@ import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
 import { BRIEF_KEY_MS } from '../../client/brief-keys.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { FormatGate } from '../../protocol/store-format.ts'
-import { CLEANUP_RETRIES, TRANSACTION_BATCH_MAX } from '../limits.ts'
+import { CLEANUP_RETRIES } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { pagesOf, sortedPagesOf, untilKnown } from '../records/records.ts'
 import type { Streams } from '../stream/streams.ts'
@@ -43,8 +43,8 @@ const INDEXES = [TEXT_INDEX, HASH_INDEX]
 const SWEEP_MS = 3_600_000
 /** While a share is nearly full. A refused write expires nothing. */
 const URGENT_SWEEP_MS = 60_000
-/** More than a batch of commits adds, so that the writes alone keep up with the expiry. */
-const PAGE_KEYS = TRANSACTION_BATCH_MAX + 1
+/** The fewest keys that a write checks for expiry. */
+const PAGE_KEYS = 101
 const LISTED_KEYS = 1000
 /** A page's last retry may still be on its way when its time ends. */
 const IN_FLIGHT_MS = 30_000
@@ -79,17 +79,25 @@ export class IdempotencyKeys {
     if (INDEXES.some((index) => this.#parts.hasTable?.(index) === true)) void this.#sweepOften(true)
   }
 
-  /** Undefined if the key is unknown or has expired. */
-  async digestOf(stream: StreamIncarnation, key: string): Promise<string | undefined> {
+  /** Lacks the keys that are unknown or have expired. */
+  async digestsOf(stream: StreamIncarnation, keys: readonly string[]): Promise<Map<string, string>> {
+    // A hash comes last, so that it wins.
+    const names = keys.flatMap((key) => [{ key }, hashed({ key })].map((name: KeyName) => ({ key, name })))
+    const layouts = Map.groupBy(names, ({ name }) => name.hashedIn)
     const found = await Promise.all(
-      [hashed({ key }), { key }].map(async (name: KeyName) => {
-        const table = tableOf(stream, name)
-        const [entry] = (await unlessMissing(this.#parts.segments.readTable(table, [entryKey(name)]))) ?? []
-        const stored = entry && decodeKey(entry, name.hashedIn)
-        return stored && (await this.#validityIn(table))(stored) ? stored.digest : undefined
+      Array.from(layouts, async ([hashedIn, some]) => {
+        const table = tableOf(stream, some[0]!.name)
+        const entryKeys = some.map(({ name }) => entryKey(name))
+        const entries = (await unlessMissing(this.#parts.segments.readTable(table, entryKeys))) ?? []
+        const stored = entries.flatMap((entry, nth) =>
+          entry ? [[some[nth]!.key, decodeKey(entry, hashedIn)] as const] : [],
+        )
+        if (stored.length === 0) return []
+        const isValid = await this.#validityIn(table)
+        return stored.flatMap(([key, one]) => (isValid(one) ? [[key, one.digest] as const] : []))
       }),
     )
-    return found[0] ?? found[1]
+    return new Map(found.flat())
   }
 
   /** Throws `memory-full` if the budget has no room for this new key. */
@@ -119,14 +127,19 @@ export class IdempotencyKeys {
   async add(stream: StreamIncarnation, keys: readonly NewKey[]): Promise<void> {
     const stored = keys.map((one) => ({ ...one, ...this.#asStored(one) }))
     void this.#sweepOften(false)
-    for (const [table, some] of Map.groupBy(stored, (one) => tableOf(stream, one))) {
-      const add = async (): Promise<void> => {
-        await this.#put(table, some)
-        await this.#expire(table, PAGE_KEYS)
-        await this.#count(table)
-      }
-      await this.#changes.run(table, () => unlessCorrupt(untilKnown(add)))
+    for (const all of Map.groupBy(stored, ({ hashedIn }) => hashedIn).values())
+      for (let first = 0; first < all.length; first += LISTED_KEYS)
+        await this.#addTo(tableOf(stream, all[0]), all.slice(first, first + LISTED_KEYS))
+  }
+
+  #addTo(table: string, keys: readonly NewKey[]): Promise<void> {
+    const add = async (): Promise<void> => {
+      await this.#put(table, keys)
+      // More than it adds, so that the writes alone keep up with the expiry.
+      await this.#expire(table, Math.max(PAGE_KEYS, keys.length + 1))
+      await this.#count(table)
     }
+    return this.#changes.run(table, () => unlessCorrupt(untilKnown(add)))
   }
 
   /** The keys keep their ages. */

@@ -2,7 +2,7 @@
  * The two layouts of stored idempotency keys (docs/formats/metadata.md). Format 11 has one table of texts for each stream. Later
  * ones have a table of hashes for each issuer and lifetime, so that keys expire in order, and a table's size is what its owner uses.
  */
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import type { TableEntry, TableUpdate } from '../../client/wire/segment-calls.ts'
 import { BRIEF_KEY_PREFIX } from '../../client/brief-keys.ts'
 import type { AgedKey } from '../../protocol/admin/mirror-progress.ts'
@@ -116,5 +116,5 @@ export function textUpdates(keys: readonly StoredKey[], count: TableEntry | unde
 
 /** A cryptographic hash, so that nobody can make up a key that suppresses another's write. */
 function hashOf(text: string): string {
-  return createHash('sha256').update(text).digest('hex').slice(0, 32)
+  return hash('sha256', text).slice(0, 32)
 }

@@ -15,7 +15,7 @@ import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import type { FinishedState, TransactionLimits } from './lifecycle.ts'
-import { idempotencyOf, type Transaction, type StreamTransactions } from './stream-transactions.ts'
+import { keysOf, type Transaction, type StreamTransactions } from './stream-transactions.ts'
 import { incarnationOf, type StreamIncarnation } from './numbers.ts'
 import type { CommitTime } from './record.ts'
 import { TransactionSettler } from './settler.ts'
@@ -79,18 +79,21 @@ export class Outcomes {
     if (count !== undefined) this.#commitCounts.set(scopedName(scope, stream), ++this.#lastCount)
   }
 
-  /** The digest of a key that is stored for the stream, or for one that it continues. A switch waits until those have stored all. */
-  async digestOf(scope: ScopeTable, stream: string, key: string): Promise<string | undefined> {
+  /** The digests of the keys that are stored for the stream, or for one that it continues. A switch waits until those have stored all. */
+  async digestsOf(scope: ScopeTable, stream: string, keys: readonly string[]): Promise<Map<string, string>> {
     const { streams, streamsBefore } = this.#parts
+    const digests = new Map<string, string>()
     // Oldest first, because a deletion moves keys to the next stream.
     for (const one of [stream, ...(await streamsBefore(scope, stream))].toReversed()) {
+      const unknown = keys.filter((key) => !digests.has(key))
+      if (unknown.length === 0) break
       const record = await streams.peek(scope, one)
       // The new source may lack the events of an earlier stream that is fenced.
       if (record === undefined || (one !== stream && record.mirror?.stop !== undefined)) continue
-      const digest = await this.keys.digestOf(incarnationOf(scope, one, record), key)
-      if (digest !== undefined) return digest
+      for (const [key, digest] of await this.keys.digestsOf(incarnationOf(scope, one, record), unknown))
+        digests.set(key, digest)
     }
-    return undefined
+    return digests
   }
 
   /** Covers every commit that is readable. See `ProgressSourceService.getIdempotencyKeys`. */
@@ -177,7 +180,7 @@ export class Outcomes {
       state === 'committed' ? transactions.flatMap(({ stored }) => stored?.record.noted ?? []) : []
     if (record !== undefined && times.length > 0)
       await this.#parts.noteTimes({ scope: stream.scope, stream: stream.name }, times)
-    const used = state === 'committed' ? transactions.flatMap((one) => idempotencyOf(one) ?? []) : []
+    const used = state === 'committed' ? transactions.flatMap(keysOf) : []
     if (open !== undefined && record !== undefined && used.length > 0)
       await this.keys.add(incarnationOf(open, stream.name, record), used)
     // Once the stream is deleted, no call can ask for the outcome.

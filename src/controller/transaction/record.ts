@@ -15,6 +15,8 @@ export interface TransactionRecord {
   /** The longest lease that was requested. A restart grants it again. */
   readonly leaseMs: number
   readonly idempotency?: Idempotency | undefined
+  /** Its further idempotency keys. A commit takes all or none. */
+  readonly moreKeys?: readonly Idempotency[] | undefined
   readonly decidedBy?: DecidedBy | undefined
   /** Its client may have promised the commit to others, and can no longer write the events again. */
   readonly isPrepared?: true
@@ -22,6 +24,12 @@ export interface TransactionRecord {
   readonly order?: number | undefined
   /** The time to note for watermarks once the events are readable, if the commit came with one. */
   readonly noted?: CommitTime | undefined
+}
+
+export function keysIn(
+  record: Pick<TransactionRecord, 'idempotency' | 'moreKeys'> | undefined,
+): readonly Idempotency[] {
+  return record?.idempotency === undefined ? [] : [record.idempotency, ...(record.moreKeys ?? [])]
 }
 
 export interface CommitTime {

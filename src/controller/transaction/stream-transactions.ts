@@ -8,7 +8,7 @@ import { STATE_WAIT_MS_MAX, TRANSACTION_BATCH_MAX } from '../limits.ts'
 import type { StoredRecord } from '../records/records.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { FinishedState, TransactionState } from './lifecycle.ts'
-import type { TransactionName, TransactionRecord } from './record.ts'
+import { keysIn, type TransactionName, type TransactionRecord } from './record.ts'
 
 /** Its deadline is the expiry of its lease. */
 export interface Transaction extends Scheduled {
@@ -38,6 +38,8 @@ export interface CommitBatch {
 
 /** Approximate memory per unfinished transaction, including its record. */
 const TRANSACTION_BYTES = 1000
+/** For each of its idempotency keys, without the key's text. */
+const KEY_BYTES = 400
 
 export class StreamTransactions {
   readonly scope: string
@@ -47,7 +49,9 @@ export class StreamTransactions {
   openScope: ScopeTable | undefined
   readonly unfinished: Map<string, Transaction> = new Map()
   /** Unfinished transactions by idempotency key, once their records are stored. */
-  readonly #byKey = new Map<string, Set<Transaction>>()
+  readonly #byKey = new Map<string, Map<Transaction, Idempotency>>()
+  /** The memory of each unfinished transaction, by its id. */
+  readonly #bytes = new Map<string, number>()
   readonly #committing = new Set<Transaction>()
   /** Commits blocked by a corrupt container. They are retried separately so that later commits need not wait. */
   readonly #blocked = new Set<Transaction>()
@@ -104,7 +108,14 @@ export class StreamTransactions {
   }
 
   withKey(key: string): readonly Transaction[] {
-    return [...(this.#byKey.get(key) ?? [])]
+    return [...(this.#byKey.get(key)?.keys() ?? [])]
+  }
+
+  /** The transaction whose commit has taken the key, with the key's digest. */
+  holderOf(key: string): { readonly transaction: Transaction; readonly digest: string } | undefined {
+    for (const [transaction, { digest }] of this.#byKey.get(key) ?? [])
+      if (['committing', 'committed'].includes(stateOf(transaction))) return { transaction, digest }
+    return undefined
   }
 
   /** Allocates the next position in the commit order. */
@@ -115,10 +126,13 @@ export class StreamTransactions {
   /** Adds the transaction, or files it under its new state. */
   put(transaction: Transaction): void {
     const { state, order = 0 } = transaction.stored?.record ?? { state: 'open' }
-    if (!this.unfinished.has(transaction.id)) this.#countMemory(TRANSACTION_BYTES)
+    const keys = keysOf(transaction)
+    this.#count(
+      transaction.id,
+      keys.reduce((sum, { key }) => sum + KEY_BYTES + 2 * key.length, TRANSACTION_BYTES),
+    )
     this.unfinished.set(transaction.id, transaction)
-    const key = idempotencyOf(transaction)?.key
-    if (key !== undefined) this.#byKey.getOrInsert(key, new Set()).add(transaction)
+    for (const one of keys) this.#byKey.getOrInsertComputed(one.key, () => new Map()).set(transaction, one)
     this.#orderLast = Math.max(this.#orderLast, order)
     if (state === 'committing') this.#committing.add(transaction)
     if (state === 'aborting') this.#aborting.add(transaction)
@@ -126,16 +140,24 @@ export class StreamTransactions {
 
   /** Releases the transactions before they are reloaded. */
   forget(): void {
-    this.#countMemory(-TRANSACTION_BYTES * this.unfinished.size)
+    for (const id of this.unfinished.keys()) this.#count(id, 0)
     this.unfinished.clear()
     this.#byKey.clear()
   }
 
+  #count(id: string, bytes: number): void {
+    this.#countMemory(bytes - (this.#bytes.get(id) ?? 0))
+    if (bytes === 0) this.#bytes.delete(id)
+    else this.#bytes.set(id, bytes)
+  }
+
   remove(transaction: Transaction): void {
-    if (this.unfinished.delete(transaction.id)) this.#countMemory(-TRANSACTION_BYTES)
-    const key = idempotencyOf(transaction)?.key ?? ''
-    const same = this.#byKey.get(key)
-    if (same?.delete(transaction) === true && same.size === 0) this.#byKey.delete(key)
+    this.unfinished.delete(transaction.id)
+    this.#count(transaction.id, 0)
+    for (const { key } of keysOf(transaction)) {
+      const same = this.#byKey.get(key)
+      if (same?.delete(transaction) === true && same.size === 0) this.#byKey.delete(key)
+    }
     this.#committing.delete(transaction)
     this.#blocked.delete(transaction)
     this.#aborting.delete(transaction)
@@ -223,8 +245,8 @@ export function stateOf({ stored, ended }: Transaction): TransactionState {
   return ended ?? stored?.record.state ?? 'open'
 }
 
-export function idempotencyOf({ stored }: Transaction): Idempotency | undefined {
-  return stored?.record.idempotency
+export function keysOf({ stored }: Transaction): readonly Idempotency[] {
+  return keysIn(stored?.record)
 }
 
 function byOrder(a: Transaction, b: Transaction): number {

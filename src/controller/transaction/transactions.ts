@@ -7,7 +7,7 @@
 import { assert } from '../../base/assert.ts'
 import type { Random } from '../../base/host.ts'
 import { isSegmentError } from '../../client/wire/segment-calls.ts'
-import type { Idempotency, UsedKey } from '../../protocol/controller/messages.ts'
+import type { Idempotency, KeyState } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import {
@@ -42,16 +42,11 @@ import {
   type TransactionLimits,
   type TransactionState,
 } from './lifecycle.ts'
-import {
-  idempotencyOf,
-  nameOf,
-  stateOf,
-  type Transaction,
-  type StreamTransactions,
-} from './stream-transactions.ts'
+import { keysOf, nameOf, stateOf, type Transaction, type StreamTransactions } from './stream-transactions.ts'
 import { incarnationOf, transactionId, TransactionNumbers } from './numbers.ts'
 import {
   type CommitTime,
+  keysIn,
   type TransactionName,
   type TransactionRecord,
   transactionKey,
@@ -72,7 +67,7 @@ export interface NewTransaction {
   readonly record: StreamRecord
 }
 
-interface Terms extends Pick<TransactionRecord, 'leaseMs' | 'idempotency' | 'decidedBy'> {
+interface Terms extends Pick<TransactionRecord, 'leaseMs' | 'idempotency' | 'moreKeys' | 'decidedBy'> {
   /** The account that has issued the caller's stream token. */
   readonly issuer?: string | undefined
 }
@@ -129,42 +124,52 @@ export class Transactions {
     inParallel(streams, CALL_CONCURRENCY, (stream) => this.#settleStream(stream)).catch(() => undefined)
   }
 
-  /** Undefined if no transaction with this key was committed. Waits briefly for one that is committing. */
-  async findKey(
-    scope: ScopeTable,
-    stream: string,
-    { key, digest }: Idempotency,
-  ): Promise<UsedKey | undefined> {
+  /** Whether a transaction may have several idempotency keys. */
+  get takesMoreKeys(): boolean {
+    return this.#parts.format.allows('moreKeys')
+  }
+
+  /** A key is unused if no transaction with it was committed. Waits briefly for one that is committing. */
+  async findKeys(scope: ScopeTable, stream: string, keys: readonly Idempotency[]): Promise<KeyState[]> {
     const name = { scope: scope.scope, stream }
     const record = await this.#parts.streams.describe(scope, name)
     // The new source may lack the events of a fenced stream, so its keys must not acknowledge a write.
-    if (record.mirror?.stop !== undefined) return undefined
+    if (record.mirror?.stop !== undefined) return keys.map(() => 'unused')
     // Memory first: a key that leaves it is in the table by then.
-    const unfinished = this.unfinished.of(name)?.withKey(key) ?? []
-    const holder = unfinished.find((one) => ['committing', 'committed'].includes(stateOf(one)))
-    const found =
-      holder === undefined ? await this.outcomes.digestOf(scope, stream, key) : idempotencyOf(holder)?.digest
-    if (found === undefined) return undefined
-    if (found !== digest) return 'conflict'
-    return holder === undefined || (await this.state(nameOf(holder))) === 'committed'
-      ? 'committed'
-      : 'committing'
+    const holders = keys.map(({ key }) => this.unfinished.of(name)?.holderOf(key))
+    const unheld = keys.filter((_, nth) => holders[nth] === undefined).map(({ key }) => key)
+    const digests = await this.outcomes.digestsOf(scope, stream, unheld)
+    const committed = new Set<Transaction>()
+    const same = keys.flatMap(({ digest }, nth) =>
+      holders[nth]?.digest === digest ? holders[nth].transaction : [],
+    )
+    await inParallel([...new Set(same)], CALL_CONCURRENCY, async (holder) => {
+      if ((await this.state(nameOf(holder))) === 'committed') committed.add(holder)
+    })
+    return keys.map(({ key, digest }, nth) => {
+      const holder = holders[nth]
+      const found = holder?.digest ?? digests.get(key)
+      if (found !== digest) return found === undefined ? 'unused' : 'conflict'
+      return holder === undefined || committed.has(holder.transaction) ? 'committed' : 'committing'
+    })
   }
 
-  /** Like `findKey`, in streams that took a set's writes before. They stay open, so an attempt that is still in one is aborted. */
-  async findFormerKey(
+  /** Like `findKeys`, in streams that took a set's writes before. They stay open, so an attempt that is still in one is aborted. */
+  async findFormerKeys(
     scope: ScopeTable,
     streams: readonly string[],
-    idempotency: Idempotency,
-  ): Promise<UsedKey | undefined> {
+    keys: readonly Idempotency[],
+  ): Promise<KeyState[]> {
+    let states = keys.map((): KeyState => 'unused')
     for (const stream of streams) {
       if ((await this.#parts.streams.peek(scope, stream)) === undefined) continue
-      const attempts = this.unfinished.of({ scope: scope.scope, stream })?.withKey(idempotency.key) ?? []
-      await mapInParallel(attempts, CALL_CONCURRENCY, (one) => this.abort(nameOf(one)))
-      const used = await this.findKey(scope, stream, idempotency)
-      if (used !== undefined) return used
+      const unfinished = this.unfinished.of({ scope: scope.scope, stream })
+      const attempts = new Set(keys.flatMap(({ key }) => unfinished?.withKey(key) ?? []))
+      await mapInParallel([...attempts], CALL_CONCURRENCY, (one) => this.abort(nameOf(one)))
+      states = await findUnused(states, keys, (unused) => this.findKeys(scope, stream, unused))
+      if (!states.includes('unused')) break
     }
-    return undefined
+    return states
   }
 
   async create(scope: ScopeTable, streamName: string, terms: Terms): Promise<NewTransaction> {
@@ -196,10 +201,9 @@ export class Transactions {
       const record = await this.#parts.streams.describe(scope, name)
       this.#requireCanBegin(name, record)
       const incarnation = incarnationOf(scope, streamName, record)
-      const key = terms.idempotency?.key
       // A key that is in flight has been admitted, and its first attempt may still commit.
-      if (key !== undefined && !this.unfinished.of(name)?.withKey(key).length)
-        this.outcomes.keys.requireRoom(incarnation, key)
+      const newKey = keysIn(terms).find(({ key }) => !this.unfinished.of(name)?.withKey(key).length)
+      if (newKey !== undefined) this.outcomes.keys.requireRoom(incarnation, newKey.key)
       if (issuer !== undefined) this.unfinished.ofTokens.requireRoom(issuer, name)
       const stream = this.unfinished.ofStream(name)
       stream.openScope = scope
@@ -417,30 +421,33 @@ export class Transactions {
     noted?: CommitTime,
   ): Promise<DecisionOutcome> {
     const found = await this.#find(name)
-    const key = typeof found === 'object' ? idempotencyOf(found)?.key : undefined
-    if (typeof found !== 'object' || key === undefined) return this.#apply(name, event, noted)
-    return this.#parts.queue.run(`key\0${scopedName(name.scope, name.stream)}\0${key}`, async () => {
-      const isLate = event === 'commit' && stateOf(found) === 'open' && !(await this.#clearKey(found, key))
+    const keys = typeof found === 'object' ? keysOf(found).map(({ key }) => key) : []
+    if (typeof found !== 'object' || keys.length === 0) return this.#apply(name, event, noted)
+    const decide = async (): Promise<DecisionOutcome> => {
+      const isLate = event === 'commit' && stateOf(found) === 'open' && !(await this.#clearKeys(found, keys))
       if (isLate) await this.#apply(name, 'abort')
       return this.#apply(name, event, noted)
-    })
+    }
+    // All take their locks in the same order, so that no two wait for each other.
+    const locks = keys.toSorted().map((key) => `key\0${scopedName(name.scope, name.stream)}\0${key}`)
+    return locks.reduceRight((inner, lock) => () => this.#parts.queue.run(lock, inner), decide)()
   }
 
   /**
-   * Aborts the other transactions with this key, and resolves with false if one was committed. Their state in memory is
+   * Aborts the other transactions with these keys, and resolves with false if one was committed. Their state in memory is
    * not enough, because a commit that failed may still have been recorded.
    */
-  async #clearKey(transaction: Transaction, key: string): Promise<boolean> {
+  async #clearKeys(transaction: Transaction, keys: readonly string[]): Promise<boolean> {
     const { stream, id } = transaction
-    const others = stream.withKey(key).filter((other) => other.id !== id)
-    const outcomes = await mapInParallel(others, CALL_CONCURRENCY, (other) =>
+    const others = new Set(keys.flatMap((key) => stream.withKey(key)).filter((other) => other.id !== id))
+    const outcomes = await mapInParallel([...others], CALL_CONCURRENCY, (other) =>
       this.#apply(nameOf(other), 'abort'),
     )
     if (outcomes.some((outcome) => typeof outcome === 'object')) return false
     const open = stream.openScope ?? (await this.#parts.findScope(stream.scope))
     const record = open && (await this.#parts.streams.peek(open, stream.name))
     if (open === undefined || record === undefined) return false
-    return (await this.outcomes.digestOf(open, stream.name, key)) === undefined
+    return (await this.outcomes.digestsOf(open, stream.name, keys)).size === 0
   }
 
   #apply(name: TransactionName, event: 'commit' | 'abort', noted?: CommitTime): Promise<DecisionOutcome> {
@@ -512,6 +519,18 @@ export class Transactions {
   #withLock<T>(name: TransactionName, work: () => Promise<T>): Promise<T> {
     return this.#parts.queue.run(lockKeyOf(name), work)
   }
+}
+
+/** Asks again about the keys that are unused so far. */
+export async function findUnused(
+  states: readonly KeyState[],
+  keys: readonly Idempotency[],
+  find: (unused: readonly Idempotency[]) => Promise<readonly KeyState[]>,
+): Promise<KeyState[]> {
+  const unused = keys.filter((_, nth) => states[nth] === 'unused')
+  const found = unused.length === 0 ? [] : await find(unused)
+  let next = 0
+  return states.map((state) => (state === 'unused' ? found[next++]! : state))
 }
 
 /** Includes the stream, because any client can send this id together with a stream of its own. */

@@ -89,8 +89,13 @@ test('pravega.md 65: segment ids and transaction ids use all 64 bits', () => {
 })
 
 test('grpc messages: a transaction has an idempotency key only if one was sent', () => {
-  const plain: messages.CreateTxnRequest = { streamInfo, lease: 1n, scaleGracePeriod: 0n }
-  for (const request of [plain, { ...plain, idempotency: { key: 'ü', digest: '0f' } }])
+  const plain: messages.CreateTxnRequest = { streamInfo, lease: 1n, scaleGracePeriod: 0n, moreKeys: [] }
+  const idempotency = { key: 'ü', digest: '0f' }
+  for (const request of [
+    plain,
+    { ...plain, idempotency },
+    { ...plain, idempotency, moreKeys: [idempotency] },
+  ])
     deepStrictEqual(roundTrip('createTransaction', request), request)
 })
 

@@ -325,6 +325,8 @@ export interface CreateTxnRequest {
   readonly scaleGracePeriod: bigint
   /** Of all transactions of the stream with this key, at most one commits. Millrace's addition to Pravega's protocol. */
   readonly idempotency?: Idempotency | undefined
+  /** The keys of other writes that share the transaction. A server that takes them answers with `keyStates`. */
+  readonly moreKeys?: readonly Idempotency[] | undefined
   /** For the outputs of `group.process()`. Also Millrace's addition. */
   readonly decidedBy?: DecidedBy | undefined
 }
@@ -338,12 +340,16 @@ export interface Idempotency {
 /** What a transaction with the same key and digest has reached, or `conflict` if the key came with another digest. */
 export type UsedKey = 'committing' | 'committed' | 'conflict'
 
+export type KeyState = 'unused' | UsedKey
+
 export interface CreateTxnResponse {
   readonly txnId: TxnId
   readonly activeSegments: readonly SegmentRange[]
   readonly delegationToken: string
   /** For a request with `idempotency`. Only `unused` comes with a transaction. Missing or empty from other servers. */
-  readonly keyState?: 'unused' | UsedKey | '' | undefined
+  readonly keyState?: KeyState | '' | undefined
+  /** Of the first key and each of `moreKeys`. A transaction has the unused ones. Without this, it has only the first. */
+  readonly keyStates?: readonly KeyState[] | undefined
   /** For a request with `decidedBy`. Missing from Pravega's server. */
   readonly output?: OutputIdentity | undefined
 }

@@ -29,12 +29,14 @@ import {
   useErasure,
   usePipeline,
   useSeen,
+  useSharedKeys,
   useSkipped,
   writeAdditions,
   writeDirect,
   writeErasure,
   writePipeline,
   writeSeen,
+  writeSharedKeys,
   writeSkipped,
 } from './format-12.ts'
 import type { Places } from './snapshot.ts'
@@ -93,6 +95,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await writePipeline(world, eu)
   await writeSkipped(eu)
   await writeSeen(eu)
+  await writeSharedKeys(eu)
   // A stop saves checkpoints.
   await us.server.close()
   await beginStoreEra(world.node(PLACES.machine).host, 'data')
@@ -496,6 +499,7 @@ export async function useDeployment(world: World, format: number = VERSION): Pro
       ...(await useSkipped(eu)),
       ...(await useSeen(eu)),
       ...(await useDirect(us)),
+      ...(await useSharedKeys(eu)),
     }),
   }
   for (const site of sites) await site.restore('backup')

@@ -1,9 +1,10 @@
 /** The part of the deployment that stores what format 12 has gained since its first fixture. */
 import type { MillraceError } from '../../client/errors.ts'
 import type { Store } from '../../client/store.ts'
+import { showUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { DAY_MS } from '../combined/run.ts'
-import { scoped, type Site } from '../combined/site.ts'
+import { SCOPE, scoped, type Site } from '../combined/site.ts'
 import { purge } from '../harness/purges.ts'
 import { readAll } from '../harness/values.ts'
 import { batchOf } from '../kafka/batches.ts'
@@ -197,4 +198,33 @@ export async function useDirect(server: Site): Promise<object> {
   if ((await server.store.table('notes').get(DIRECT)) === undefined) return {}
   for (const baseSequence of [3, 6]) await produceDirect(server, baseSequence)
   return { direct: (await readAll(server.store.stream<string>(scoped(DIRECT)))).toSorted() }
+}
+
+const SHARED = { streamInfo: { scope: SCOPE, stream: 'shared-keys' }, lease: 600_000n, scaleGracePeriod: 0n }
+const FIRST_KEY = { key: 'first', digest: '01' }
+const SECOND_KEY = { key: 'second', digest: '02' }
+
+/** An unfinished transaction with two idempotency keys. */
+export async function writeSharedKeys(eu: Site): Promise<void> {
+  const { controller, store } = eu
+  await eu.stream(SHARED.streamInfo.stream).create()
+  const { txnId } = await controller.createTransaction({
+    ...SHARED,
+    idempotency: FIRST_KEY,
+    moreKeys: [SECOND_KEY],
+  })
+  await controller.pingTransaction({ ...SHARED, txnId, prepare: true })
+  await store
+    .table('notes')
+    .put(SHARED.streamInfo.stream, showUuid(uuidOfLongs(txnId.highBits, txnId.lowBits)))
+}
+
+/** Returns nothing for a fixture that lacks this part. */
+export async function useSharedKeys(eu: Site): Promise<object> {
+  const id = (await eu.store.table<string>('notes').get(SHARED.streamInfo.stream))?.value
+  if (id === undefined) return {}
+  await (await eu.stream(SHARED.streamInfo.stream).openTransaction(id)).commit()
+  return {
+    secondKey: (await eu.controller.createTransaction({ ...SHARED, idempotency: SECOND_KEY })).keyState,
+  }
 }

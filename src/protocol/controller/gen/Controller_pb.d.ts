@@ -1360,6 +1360,13 @@ export declare type CreateTxnRequest = Message<"io.pravega.controller.stream.api
    * @generated from field: io.pravega.controller.stream.api.grpc.v1.DecidedBy decidedBy = 1002;
    */
   decidedBy?: DecidedBy | undefined;
+
+  /**
+   * Ours: the keys of other writes that share the transaction. A server that takes them answers with keyStates.
+   *
+   * @generated from field: repeated io.pravega.controller.stream.api.grpc.v1.Idempotency moreKeys = 1003;
+   */
+  moreKeys: Idempotency[];
 };
 
 /**
@@ -1454,6 +1461,13 @@ export declare type CreateTxnResponse = Message<"io.pravega.controller.stream.ap
    * @generated from field: io.pravega.controller.stream.api.grpc.v1.OutputIdentity output = 1002;
    */
   output?: OutputIdentity | undefined;
+
+  /**
+   * Ours: the state of the first key and of each of moreKeys. A transaction has the unused ones.
+   *
+   * @generated from field: repeated string keyStates = 1003;
+   */
+  keyStates: string[];
 };
 
 /**
