@@ -8,7 +8,8 @@ import {
   type DescMessage,
   type FileRegistry,
   fromBinary,
-  fromJsonString,
+  fromJson,
+  type JsonValue,
   isMessage,
   toBinary,
   toJson,
@@ -62,14 +63,20 @@ function load({ schema, imports }: ResolvedSchema): FileRegistry {
   return compile(FILE_NAME, schema)
 }
 
-/** A replacer that gives ProtoJSON's form to what JSON lacks. It reads the holder, because a Buffer has its own `toJSON`. */
-function toProtoJson(this: Record<string, unknown>, key: string, value: unknown): unknown {
-  const held = this[key]
-  if (held instanceof Uint8Array) return Buffer.from(held).toString('base64')
-  if (typeof held === 'bigint' || (typeof held === 'number' && !Number.isFinite(held))) return String(held)
-  const lost = lossOf(held, value)
+/** The value as JSON would give it back, with ProtoJSON's form for what JSON lacks. */
+function toProtoJson(given: unknown, key: string): JsonValue | undefined {
+  if (typeof given === 'string' || typeof given === 'boolean' || given === null) return given
+  if (given instanceof Uint8Array) return Buffer.from(given).toString('base64')
+  if (typeof given === 'number' && Number.isFinite(given)) return given
+  if (typeof given === 'number' || typeof given === 'bigint') return String(given)
+  if (typeof given !== 'object') return undefined
+  const value: unknown = 'toJSON' in given && typeof given.toJSON === 'function' ? given.toJSON(key) : given
+  const lost = lossOf(given, value)
   if (lost !== undefined) throw new TypeError(`Protobuf cannot represent ${lost} in '${key}'`)
-  return value
+  if (typeof value !== 'object' || value === null) return toProtoJson(value, key)
+  if (Array.isArray(value)) return Array.from(value, (item, nth) => toProtoJson(item, String(nth)) ?? null)
+  const fields = Object.entries(value).map(([name, field]) => [name, toProtoJson(field, name)] as const)
+  return Object.fromEntries(fields.filter(([, field]) => field !== undefined)) as JsonValue
 }
 
 class ProtobufSchema implements ParsedSchema {
@@ -120,7 +127,7 @@ class ProtobufSchema implements ParsedSchema {
     return orSchemaError(() => {
       const message = isMessage(value, type)
         ? value
-        : fromJsonString(type, JSON.stringify(value, toProtoJson), { registry: this.#registry })
+        : fromJson(type, toProtoJson(value, '') ?? null, { registry: this.#registry })
       return Buffer.concat([indexesOf(type), toBinary(type, message)])
     })
   }
