@@ -2,6 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import { dateOf, msOfDate } from '../base/date.ts'
 import { membersOf } from '../base/parsing/json-scan.ts'
+import { JsonWriter } from '../base/parsing/json-writer.ts'
 import { afterByteOrderMark } from '../base/parsing/text.ts'
 import { delayText, NOT_BEFORE_HEADER, QUEUE_LIMITS } from './admin/queues.ts'
 import { murmur3OfText } from './murmur3.ts'
@@ -29,6 +30,9 @@ const RAW_MEMBERS = ['key', 'headers', 'value', 'digest']
 const METADATA_LENGTH_MAX = 8 * METADATA_BYTES_MAX
 const ISO_TIME = /^(\d{4}|[+-]\d{6})-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/
 const QUOTE = 34
+const LAST_DIGIT = 57
+/** The search for a repeated name compares each header with all earlier ones. */
+const COMPARED_HEADERS_MAX = 32
 
 /** The message continues a sentence about the record, such as "Line 3". */
 export class InvalidRecordError extends Error {}
@@ -36,25 +40,24 @@ export class InvalidRecordError extends Error {}
 type Members = ReadonlyMap<string, Buffer>
 
 /** The events of a batch often have the same time, and formatting one costs as much as the rest of its line. */
-let lastTime = { timestamp: -1, member: '' }
+let lastTime = { timestamp: -1, member: Buffer.alloc(0) }
 
 /**
- * The members `key`, `headers`, `time` and `raw`, each followed by a comma. Those that say nothing are omitted.
+ * Writes the members `key`, `headers`, `time` and `raw`, each followed by a comma. Those that say nothing are omitted.
  * Pass `shownValue`, the JSON of the member `value`, if it differs from the stored bytes. `raw` then has those too.
  */
-export function metadataMembers({ key, headers, timestamp, value }: Envelope, shownValue?: string): string {
-  let text = ''
+export function writeMetadata(
+  json: JsonWriter,
+  { key, headers, timestamp, value }: Envelope,
+  shownValue?: string,
+): JsonWriter {
   let raw: object | undefined
   if (key !== null) {
-    text += `"key":${JSON.stringify(key.toString())},`
-    if (!isUtf8(key)) raw = { key: key.toString('base64') }
+    if (!json.text('"key":').string(key)) raw = { key: key.toString('base64') }
+    json.text(',')
   }
   if (headers.length > 0) {
-    const texts = textsOf(headers)
-    text += `"headers":${JSON.stringify(texts)},`
-    // An object has no repeated names, and puts numeric names first.
-    const names = Object.keys(texts)
-    if (!headers.every((one, nth) => one.key.toString() === names[nth] && one.value && isUtf8(one.value)))
+    if (!writeHeaderTexts(json.text('"headers":'), headers))
       raw = {
         ...raw,
         headers: headers.map((one) => ({
@@ -62,15 +65,52 @@ export function metadataMembers({ key, headers, timestamp, value }: Envelope, sh
           value: one.value?.toString('base64') ?? null,
         })),
       }
+    json.text(',')
   }
   if (timestamp !== lastTime.timestamp) {
     const time = timestamp === -1 ? null : dateOf(timestamp).toJSON()
-    lastTime = { timestamp, member: time === null ? '' : `"time":"${time}",` }
+    lastTime = { timestamp, member: Buffer.from(time === null ? '' : `"time":"${time}",`) }
   }
-  text += lastTime.member
+  json.bytes(lastTime.member)
   if (shownValue !== undefined)
     raw = { ...raw, value: value!.toString('base64'), digest: digestOf(shownValue) }
-  return raw === undefined ? text : `${text}"raw":${JSON.stringify(raw)},`
+  return raw === undefined ? json : json.text(`"raw":${JSON.stringify(raw)},`)
+}
+
+/** Like `writeMetadata`, for a line that is put together as text. */
+export function metadataMembers(record: Envelope, shownValue?: string): string {
+  return writeMetadata(new JsonWriter(), record, shownValue).toString()
+}
+
+/** Returns whether the object shows the list exactly. */
+function writeHeaderTexts(json: JsonWriter, headers: readonly Header[]): boolean {
+  const start = json.length
+  let isExact = headers.length <= COMPARED_HEADERS_MAX
+  for (let nth = 0; isExact && nth < headers.length; nth++) {
+    const { key, value } = headers[nth]!
+    isExact =
+      value !== null &&
+      keepsItsPlace(headers, nth) &&
+      json.text(nth === 0 ? '{' : ',').string(key) &&
+      json.text(':').string(value)
+  }
+  json.text('}')
+  if (isExact) return true
+  json.length = start
+  const texts = textsOf(headers)
+  json.text(JSON.stringify(texts))
+  const names = Object.keys(texts)
+  return headers.every((one, nth) => one.key.toString() === names[nth] && one.value && isUtf8(one.value))
+}
+
+/** An object has no repeated names, and puts numeric names first. */
+function keepsItsPlace(headers: readonly Header[], nth: number): boolean {
+  const { key } = headers[nth]!
+  for (let earlier = 0; earlier < nth; earlier++) {
+    const other = headers[earlier]!.key
+    if (other.length === key.length && other[0] === key[0] && other.equals(key)) return false
+  }
+  return key.length > 0 && key[0]! > LAST_DIGIT
 }
 
 /** The members of an event whose envelope is malformed. */

@@ -1,12 +1,23 @@
 /** Checks JSON (RFC 8259) without building its values. `JSON.parse` takes up to 40 bytes of heap for a byte of text. */
 
-/** Shorter text is cheap enough to check with `JSON.parse`, which is faster. */
+/** Shorter text cannot have too many values to build them all. */
 export const SHORT_JSON_BYTES: number = 64 * 1024
 
-const LITERALS = ['true', 'false', 'null'].map((word) => Array.from(word))
-const ESCAPED = Array.from('"\\/bfnrt')
-const HEX_DIGITS = Array.from('0123456789abcdefABCDEF')
-const [QUOTE, BACKSLASH] = [34, 92]
+const [QUOTE, BACKSLASH, COMMA, COLON, MINUS, PLUS, DOT, ZERO] = [
+  0x22, 0x5c, 0x2c, 0x3a, 0x2d, 0x2b, 0x2e, 0x30,
+]
+const [OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT] = [0x5b, 0x5d, 0x7b, 0x7d]
+const [SPACE, TAB, LINE_FEED, RETURN] = [0x20, 0x09, 0x0a, 0x0d]
+const [LETTER_E, CAPITAL_E, LETTER_U] = [0x65, 0x45, 0x75]
+const LITERALS = ['true', 'false', 'null'].map((word) => Buffer.from(word))
+const ESCAPED = Buffer.from('"\\/bfnrt')
+const HEX_DIGITS = Buffer.from('0123456789abcdefABCDEF')
+/** 1 for each byte that a string can have without an escape. */
+const UNESCAPED = Uint8Array.from({ length: 256 }, (_, byte) =>
+  Number(byte >= 32 && byte !== QUOTE && byte !== BACKSLASH),
+)
+/** The closing bracket of each open container. Scans do not overlap, so they share this until one is deeper. */
+const SHALLOW = new Uint8Array(256)
 
 export interface JsonScan {
   /** How many objects, arrays, strings, numbers and literals `JSON.parse` would build. Names of members do not count. */
@@ -18,24 +29,33 @@ export interface JsonScan {
 /** It does not check that strings are UTF-8. */
 export function scanJson(bytes: Uint8Array): JsonScan {
   const tokens = new Tokens(bytes)
-  const scan = scanValue(tokens)
-  return scan.invalidAt !== undefined || tokens.peek() < 0 ? scan : { ...scan, invalidAt: tokens.at }
+  const isValid = tokens.value() && tokens.peek() < 0
+  return isValid ? { values: tokens.values } : { values: tokens.values, invalidAt: tokens.at }
+}
+
+/** `one-line` has no line break, and no white space at its ends. Undefined unless the bytes are valid JSON. */
+export function layoutOf(bytes: Uint8Array): 'one-line' | 'spaced' | undefined {
+  const tokens = new Tokens(bytes)
+  if (!tokens.value() || tokens.peek() >= 0) return undefined
+  return tokens.hasLineBreak || bytes[0]! <= SPACE || bytes[bytes.length - 1]! <= SPACE
+    ? 'spaced'
+    : 'one-line'
 }
 
 /** Calls `visit` with the text of each member of an object. Returns false unless the bytes are a valid JSON object. */
 export function membersOf(bytes: Buffer, visit: (name: string, json: Buffer) => void): boolean {
   const tokens = new Tokens(bytes)
-  if (!tokens.take('{')) return false
-  if (tokens.take('}')) return tokens.peek() < 0
+  if (!tokens.take(OPEN_OBJECT)) return false
+  if (tokens.take(CLOSE_OBJECT)) return tokens.peek() < 0
   do {
-    const name = nameOfMember(bytes, tokens)
-    if (name === undefined) return false
+    if (!tokens.name()) return false
+    const name = lastName(bytes, tokens)
     tokens.peek()
     const start = tokens.at
-    if (scanValue(tokens).invalidAt !== undefined) return false
+    if (!tokens.value()) return false
     visit(name, bytes.subarray(start, tokens.at))
-  } while (tokens.take(','))
-  return tokens.take('}') && tokens.peek() < 0
+  } while (tokens.take(COMMA))
+  return tokens.take(CLOSE_OBJECT) && tokens.peek() < 0
 }
 
 /** The text of the value at a pointer's reference tokens. Undefined if there is none, or if the bytes are not valid JSON. */
@@ -47,58 +67,44 @@ export function valueAt(bytes: Buffer, path: readonly string[]): Buffer | undefi
     found = undefined
     tokens.peek()
     const start = tokens.at
-    const isObject = depth < path.length && tokens.take('{')
-    if (!isObject && !(depth < path.length && tokens.take('['))) {
-      if (scanValue(tokens).invalidAt !== undefined) return false
+    const isObject = depth < path.length && tokens.take(OPEN_OBJECT)
+    if (!isObject && !(depth < path.length && tokens.take(OPEN_ARRAY))) {
+      if (!tokens.value()) return false
       if (depth === path.length) found = bytes.subarray(start, tokens.at)
       return true
     }
-    const close = isObject ? '}' : ']'
+    const close = isObject ? CLOSE_OBJECT : CLOSE_ARRAY
     if (tokens.take(close)) return true
-    for (let index = 0; index === 0 || tokens.take(','); index++) {
-      const name = isObject ? nameOfMember(bytes, tokens) : String(index)
-      if (name === undefined) return false
-      const isValid = name === path[depth] ? descend(depth + 1) : scanValue(tokens).invalidAt === undefined
-      if (!isValid) return false
+    const wanted = path[depth]!
+    const wantedBytes = Buffer.byteLength(wanted)
+    for (let index = 0; index === 0 || tokens.take(COMMA); index++) {
+      if (isObject && !tokens.name()) return false
+      // Most names differ in their length, and need no decoding.
+      const mayMatch = tokens.hasEscape || tokens.nameEnd - tokens.nameStart === wantedBytes
+      const isWanted = isObject ? mayMatch && lastName(bytes, tokens) === wanted : String(index) === wanted
+      if (!(isWanted ? descend(depth + 1) : tokens.value())) return false
     }
     return tokens.take(close)
   }
   return descend(0) && tokens.peek() < 0 ? found : undefined
 }
 
-/** Stops after the colon. */
-function nameOfMember(bytes: Buffer, tokens: Tokens): string | undefined {
-  const start = tokens.at
-  if (!tokens.take('"') || !tokens.restOfString() || !tokens.take(':')) return undefined
-  return JSON.parse(bytes.toString('utf8', start, tokens.at - 1)) as string
+function lastName(bytes: Buffer, { nameStart, nameEnd, hasEscape }: Tokens): string {
+  if (!hasEscape) return bytes.toString('utf8', nameStart, nameEnd)
+  return JSON.parse(bytes.toString('utf8', nameStart - 1, nameEnd + 1)) as string
 }
 
-/** Stops directly after the next value. */
-function scanValue(tokens: Tokens): JsonScan {
-  // For each open container, 1 if it is an object.
-  let open = new Uint8Array(64)
-  let [depth, values] = [0, 0]
-  const isInObject = (): boolean => depth > 0 && open[depth - 1] === 1
-  while (!isInObject() || (tokens.take('"') && tokens.restOfString() && tokens.take(':'))) {
-    values++
-    const isObject = tokens.take('{')
-    if (isObject || tokens.take('[')) {
-      if (!(isObject ? tokens.take('}') : tokens.take(']'))) {
-        if (depth === open.length) open = Buffer.concat([open], 2 * depth)
-        open[depth++] = Number(isObject)
-        continue
-      }
-    } else if (!(tokens.take('"') ? tokens.restOfString() : tokens.scalar())) break
-    while (depth > 0 && (isInObject() ? tokens.take('}') : tokens.take(']'))) depth--
-    if (depth === 0) return { values }
-    if (!tokens.take(',')) break
-  }
-  return { values, invalidAt: tokens.at }
-}
-
+/** A method that returns false has met invalid text, near `at`. */
 class Tokens {
   readonly #bytes: Uint8Array
   at = 0
+  values = 0
+  hasLineBreak = false
+  /** Of the last string. */
+  hasEscape = false
+  /** Of the last name, without its quotes. */
+  nameStart = 0
+  nameEnd = 0
 
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes
@@ -108,54 +114,99 @@ class Tokens {
   peek(): number {
     for (; ; this.at++) {
       const byte = this.#next()
-      if (byte > 32 || (byte !== 32 && byte !== 10 && byte !== 13 && byte !== 9)) return byte
+      if (byte > SPACE) return byte
+      if (byte === LINE_FEED || byte === RETURN) this.hasLineBreak = true
+      else if (byte !== SPACE && byte !== TAB) return byte
     }
   }
 
-  take(character: string): boolean {
-    if (this.peek() !== character.charCodeAt(0)) return false
+  take(byte: number): boolean {
+    if (this.peek() !== byte) return false
     this.at++
     return true
   }
 
+  /** Stops after the colon. */
+  name(): boolean {
+    if (!this.take(QUOTE)) return false
+    this.nameStart = this.at
+    if (!this.#restOfString()) return false
+    this.nameEnd = this.at - 1
+    return this.take(COLON)
+  }
+
+  /** Stops directly after the next value. */
+  value(): boolean {
+    let closing: Uint8Array = SHALLOW
+    for (let depth = 0; depth === 0 || closing[depth - 1] === CLOSE_ARRAY || this.name();) {
+      this.values++
+      const first = this.peek()
+      if (first === OPEN_OBJECT || first === OPEN_ARRAY) {
+        this.at++
+        const close = first === OPEN_OBJECT ? CLOSE_OBJECT : CLOSE_ARRAY
+        if (!this.take(close)) {
+          if (depth === closing.length) closing = Buffer.concat([closing], 2 * depth)
+          closing[depth++] = close
+          continue
+        }
+      } else if (!(this.#skip(QUOTE) ? this.#restOfString() : this.#scalar(first))) return false
+      while (depth > 0 && this.take(closing[depth - 1]!)) depth--
+      if (depth === 0) return true
+      if (!this.take(COMMA)) return false
+    }
+    return false
+  }
+
   /** A number or a literal. */
-  scalar(): boolean {
-    for (const word of LITERALS)
-      if (this.#next() === word[0]!.charCodeAt(0)) return word.every((one) => this.#skip(one))
-    this.#skip('-')
-    if (!this.#skip('0') && !this.#digits()) return false
-    if (this.#skip('.') && !this.#digits()) return false
-    if (!this.#skip('e') && !this.#skip('E')) return true
-    if (!this.#skip('+')) this.#skip('-')
+  #scalar(first: number): boolean {
+    for (const word of LITERALS) if (first === word[0]) return this.#skipAll(word)
+    this.#skip(MINUS)
+    if (!this.#skip(ZERO) && !this.#digits()) return false
+    if (this.#skip(DOT) && !this.#digits()) return false
+    if (!this.#skip(LETTER_E) && !this.#skip(CAPITAL_E)) return true
+    if (!this.#skip(PLUS)) this.#skip(MINUS)
     return this.#digits()
   }
 
-  restOfString(): boolean {
+  #restOfString(): boolean {
     const bytes = this.#bytes
+    const { length } = bytes
+    this.hasEscape = false
     for (;;) {
       let { at } = this
-      while (at < bytes.length && bytes[at]! >= 32 && bytes[at] !== QUOTE && bytes[at] !== BACKSLASH) at++
+      while (at < length && UNESCAPED[bytes[at]!] === 1) at++
       this.at = at
-      if (!this.#skip('\\')) return this.#skip('"')
-      if (!this.#restOfEscape()) return false
+      if (this.#skip(QUOTE)) return true
+      if (!this.#skip(BACKSLASH) || !this.#restOfEscape()) return false
+      this.hasEscape = true
     }
   }
 
   #restOfEscape(): boolean {
-    if (!this.#skip('u')) return ESCAPED.some((one) => this.#skip(one))
-    for (let nth = 0; nth < 4; nth++) if (!HEX_DIGITS.some((one) => this.#skip(one))) return false
+    if (!this.#skip(LETTER_U)) return this.#skipOneOf(ESCAPED)
+    for (let nth = 0; nth < 4; nth++) if (!this.#skipOneOf(HEX_DIGITS)) return false
     return true
   }
 
   #digits(): boolean {
     const start = this.at
-    while (this.#next() >= 48 && this.#next() <= 57) this.at++
+    while (this.#next() >= ZERO && this.#next() <= ZERO + 9) this.at++
     return this.at > start
   }
 
+  #skipAll(word: Uint8Array): boolean {
+    for (const byte of word) if (!this.#skip(byte)) return false
+    return true
+  }
+
+  #skipOneOf(choices: Uint8Array): boolean {
+    for (const byte of choices) if (this.#skip(byte)) return true
+    return false
+  }
+
   /** Like `take`, inside a token. */
-  #skip(character: string): boolean {
-    if (this.#next() !== character.charCodeAt(0)) return false
+  #skip(byte: number): boolean {
+    if (this.#next() !== byte) return false
     this.at++
     return true
   }

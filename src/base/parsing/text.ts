@@ -1,6 +1,6 @@
 /** Text from other programs. Notepad, PowerShell 5 and .NET begin their files with a byte order mark. */
 import { isUtf8 } from 'node:buffer'
-import { scanJson, SHORT_JSON_BYTES } from './json-scan.ts'
+import { layoutOf } from './json-scan.ts'
 
 /** The length of the UTF-8 byte order mark at the start of `bytes`: 3, or 0 if there is none. */
 export function byteOrderMarkBytes(bytes: Uint8Array): number {
@@ -36,18 +36,14 @@ export function utf8Of(data: Buffer, start: number, end: number): string {
 }
 
 /** JSON on one line, or undefined for other text. It is not parsed and written again, so large numbers keep their digits. */
-export function oneLineJson(bytes: Buffer): string | undefined {
+export function oneLineJson(bytes: Buffer): Buffer | undefined {
   const json = afterByteOrderMark(bytes)
-  const isShort = json.length <= SHORT_JSON_BYTES
-  if (!isShort && scanJson(json).invalidAt !== undefined) return undefined
+  const layout = layoutOf(json)
+  if (layout === undefined || !isUtf8(json)) return undefined
+  if (layout === 'one-line') return json
   const text = json.toString()
-  try {
-    if (isShort) JSON.parse(text)
-  } catch {
-    return undefined
-  }
   // The tab marks a `bigint`. See protocol/json-values.ts.
-  if (text.endsWith('\t') && /^-?\d+\t$/.test(text)) return text
+  if (/^-?\d+\t$/.test(text)) return json
   // JSON has raw line breaks only between tokens.
-  return text.trim().replaceAll(/[\r\n]+/g, ' ')
+  return Buffer.from(text.trim().replaceAll(/[\r\n]+/g, ' '))
 }

@@ -12,7 +12,9 @@ export function handle(store: Store, name: string): Stream<Uint8Array> {
 
 /** The member of a JSON object that shows these bytes: `value`, `text` or `base64`. */
 export function contentOf(bytes: Buffer): string {
-  if (!isUtf8(bytes)) return `"base64":"${bytes.toString('base64')}"`
   const json = oneLineJson(bytes)
-  return json === undefined ? `"text":${JSON.stringify(bytes.toString())}` : `"value":${json}`
+  if (json !== undefined) return `"value":${json.toString()}`
+  return isUtf8(bytes)
+    ? `"text":${JSON.stringify(bytes.toString())}`
+    : `"base64":"${bytes.toString('base64')}"`
 }

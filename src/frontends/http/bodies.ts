@@ -163,9 +163,11 @@ export function parseJson<T = unknown>(bytes: Buffer, subject: string, parse: Pa
 /** For JSON that is stored as it is, which may have any number of values. Throws like `parseJson`. */
 export function checkJson(bytes: Buffer, subject: string): void {
   const text = textOf(bytes, subject)
-  if (text.length <= SHORT_JSON_BYTES) return void parseText(text, subject, JSON.parse)
   const { invalidAt } = scanJson(text)
-  if (invalidAt !== undefined) throw new HttpError(400, `${subject} is not valid JSON near byte ${invalidAt}`)
+  if (invalidAt === undefined) return
+  // The parser's message says more.
+  if (text.length <= SHORT_JSON_BYTES) parseText(text, subject, JSON.parse)
+  throw new HttpError(400, `${subject} is not valid JSON near byte ${invalidAt}`)
 }
 
 function textOf(bytes: Buffer, subject: string): Buffer {

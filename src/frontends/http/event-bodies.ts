@@ -2,6 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
+import { JsonWriter } from '../../base/parsing/json-writer.ts'
 import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
 import {
   type EventRecord,
@@ -16,11 +17,11 @@ import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 import {
   InvalidRecordError,
   malformedMembers,
-  metadataMembers,
   parseDelay,
   parseHeader,
   parseRecord,
   parseTime,
+  writeMetadata,
 } from '../../protocol/record-json.ts'
 import { contextOf } from '../../client/store.ts'
 import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
@@ -46,6 +47,7 @@ export const NDJSON = 'application/x-ndjson'
 /** A batch is validated before any of it is stored, so all of it is in memory at once. */
 const BODY_BYTES_MAX = 2 * EVENT_BYTES_MAX
 const EVENTS_MAX = 100_000
+const METADATA_BYTES_USUAL = 256
 
 interface WriteQuery {
   readonly key?: string
@@ -256,10 +258,12 @@ export const EVENT_CONTENT: Readonly<Record<string, Schema>> = {
   base64: { type: 'string', description: 'The bytes of any other event' },
 }
 
-/** The member of a JSON object that shows an event: `"value":...` or `"base64":"..."`. */
-export function contentOf(bytes: Buffer, encoding?: 'base64'): string {
-  const json = encoding === undefined && isUtf8(bytes) ? oneLineJson(bytes) : undefined
-  return json === undefined ? `"base64":"${bytes.toString('base64')}"` : `"value":${json}`
+/** Writes the member of a JSON object that shows an event: `"value":...` or `"base64":"..."`. */
+export function writeContent(json: JsonWriter, bytes: Buffer, encoding?: 'base64'): JsonWriter {
+  const value = encoding === undefined ? oneLineJson(bytes) : undefined
+  return value === undefined
+    ? json.text('"base64":"').text(bytes.toString('base64')).text('"')
+    : json.text('"value":').bytes(value)
 }
 
 const RAW = object(
@@ -267,7 +271,7 @@ const RAW = object(
   ['key', 'headers'],
 )
 
-/** The members that `recordMembers` gives. All are optional. */
+/** The members that `writeRecord` writes. All are optional. */
 export const RECORD: Readonly<Record<string, Schema>> = {
   key: { ...TEXT, description: 'Only topics and streams with `metadata` store keys, headers and times' },
   headers: { type: 'object', additionalProperties: TEXT, description: 'Of a repeated name, the last value' },
@@ -289,17 +293,27 @@ export interface Shape {
   readonly details?: boolean | undefined
 }
 
-/** The members of a JSON object that show an event with its metadata. */
-export function recordMembers(
+/** Writes the members of a JSON object that show an event with its metadata. */
+export function writeRecord(
+  json: JsonWriter,
   record: EventRecord,
   { encoding, eventBytesMax = Infinity, details }: Shape = {},
-): string {
+): JsonWriter {
   const { value } = record
   const bytes = value?.length ?? 0
   const isCut = bytes > eventBytesMax
-  const size = isCut || details === true ? `,"bytes":${bytes}` : ''
-  if (value === null) return `${metadataMembers(record)}"deleted":true${size}`
-  const shown = isCut ? value.subarray(0, eventBytesMax) : value
-  if (record.isMalformed === true) return malformedMembers(shown) + size
-  return metadataMembers(record) + contentOf(shown, isCut ? 'base64' : encoding) + size
+  const shown = isCut ? value!.subarray(0, eventBytesMax) : value
+  if (shown === null) writeMetadata(json, record).text('"deleted":true')
+  else if (record.isMalformed === true) json.text(malformedMembers(shown))
+  else writeContent(writeMetadata(json, record), shown, isCut ? 'base64' : encoding)
+  return isCut || details === true ? json.text(`,"bytes":${bytes}`) : json
+}
+
+/** Like `writeRecord`, for a response that is put together as text. */
+export function recordMembers(record: EventRecord, shape?: Shape): string {
+  return writeRecord(
+    new JsonWriter((record.value?.length ?? 0) + METADATA_BYTES_USUAL),
+    record,
+    shape,
+  ).toString()
 }

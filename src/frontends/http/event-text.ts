@@ -4,6 +4,7 @@ import type { FastifyReply } from 'fastify'
 import { dateOf } from '../../base/date.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { nextLoopIteration, orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
+import { JsonWriter } from '../../base/parsing/json-writer.ts'
 import { asMillraceError } from '../../client/errors.ts'
 import type { EventBatch } from '../../client/read/events.ts'
 import { notRetained, type OnMissed } from '../../client/read/gaps.ts'
@@ -22,7 +23,7 @@ import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
 import type { Decoded, Decoder, Encoded } from './decoding.ts'
-import { recordMembers } from './event-bodies.ts'
+import { writeRecord } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
 import { positionsIn, showCuts } from '../../client/metadata/cuts.ts'
 import { eraAt } from '../../protocol/era.ts'
@@ -37,6 +38,7 @@ const READ_AHEAD_BYTES = 512 * 1024
 const DIRECT_BYTES_MAX = 16 * 1024
 /** The text that is produced without yielding to other clients. */
 const SLICE_LENGTH = 128 * 1024
+const LINE_BYTES_USUAL = 1024
 /** With more segments, a position would be longer than most events. Only the last event of a slice then has one. */
 const SEGMENTS_MAX = 64
 /** The closing brace and the line feed. */
@@ -295,7 +297,7 @@ export class EventText {
     const omitsPositions = segments > SEGMENTS_MAX && filter === undefined && !skipsTombstones
     const scannedMax = Math.min(scanBytes, this.#scannedBytes + SLICE_LENGTH)
     this.#reached = arrival?.time
-    let text = ''
+    const json = new JsonWriter(Math.min(2 * (data.length - walker.start), SLICE_LENGTH) + LINE_BYTES_USUAL)
     let end = 0
     for (let isLast = false; !isLast;) {
       const { offset, isTombstone } = walker
@@ -309,22 +311,23 @@ export class EventText {
       isLast ||= arrival !== undefined && walker.offset >= arrival.until
       isLast ||= decoder !== undefined && this.#decoded.length === 0
       if ((isTombstone && skipsTombstones) || filter?.matches(record, decoded) === false) continue
-      let content = recordMembers(record, this.range) + stream
-      if (isTombstone && form === Form.compacted) content += ',"compacted":true'
-      if (decoded !== undefined && (record.value?.length ?? 0) <= eventBytesMax) content += decoded.members
+      const shownBytes = Math.min(record.value?.length ?? 0, eventBytesMax) + (decoded?.members.length ?? 0)
+      if (--this.#eventsLeft === 0 || json.length + shownBytes > SLICE_LENGTH) isLast = true
+      const position = omitsPositions && !isLast ? undefined : positionAt(end)
+      this.position = position ?? this.position
+      if (isSse && position !== undefined) json.text('id: ').text(position).text('\n')
+      writeRecord(json.text(isSse ? 'data: {' : '{'), record, this.range).text(stream)
+      if (isTombstone && form === Form.compacted) json.text(',"compacted":true')
+      if (decoded !== undefined && (record.value?.length ?? 0) <= eventBytesMax) json.text(decoded.members)
       if (arrival !== undefined)
-        content += `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset, era: eraAt(marks, end) })}"${arrivedAt}`
-      if (--this.#eventsLeft === 0 || text.length + content.length > SLICE_LENGTH) isLast = true
-      if (omitsPositions && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
-      else {
-        this.position = positionAt(end)
-        const position = this.position
-        const json = `{${content},"position":"${position}"}`
-        text += isSse ? `id: ${position}\ndata: ${json}\n\n` : `${json}\n`
-      }
+        json.text(
+          `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset, era: eraAt(marks, end) })}"${arrivedAt}`,
+        )
+      if (position !== undefined) json.text(',"position":"').text(position).text('"')
+      json.text(isSse ? '}\n\n' : '}\n')
     }
     claim!.ack(end)
-    return Buffer.from(text)
+    return json.toBuffer()
   }
 }
 

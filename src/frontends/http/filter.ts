@@ -1,7 +1,7 @@
 /** The parameters `match-*`, with which a read returns only some of the events that it scans. */
 import { isUtf8 } from 'node:buffer'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
-import { SHORT_JSON_BYTES, valueAt } from '../../base/parsing/json-scan.ts'
+import { valueAt } from '../../base/parsing/json-scan.ts'
 import { afterByteOrderMark } from '../../base/parsing/text.ts'
 import type { EventRecord } from '../../client/records.ts'
 import type { Decoded } from './decoding.ts'
@@ -115,12 +115,10 @@ function fieldAt(pointer: string): (json: Uint8Array) => string | undefined {
     throw new HttpError(400, `'${pointer.slice(0, 40)}' must have at most ${POINTER_TOKENS_MAX} parts`)
   return (value) => {
     if (!isUtf8(value)) return undefined
-    const json = afterByteOrderMark(value as Buffer)
-    // A long event can have too many values to build them all.
-    const isShort = json.length <= SHORT_JSON_BYTES
-    const part = isShort ? json : valueAt(json, tokens)
-    if (part === undefined || (!isShort && '{['.includes(part.toString('latin1', 0, 1)))) return undefined
-    const found = textAt(part.toString(), isShort ? tokens : [])
+    const part = valueAt(afterByteOrderMark(value as Buffer), tokens)
+    // An object or an array can have too many values to build them all.
+    if (part === undefined || '{['.includes(part.toString('latin1', 0, 1))) return undefined
+    const found = textAt(part.toString(), [])
     return 'text' in found ? found.text : undefined
   }
 }

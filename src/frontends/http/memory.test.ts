@@ -2,6 +2,7 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { JsonWriter } from '../../base/parsing/json-writer.ts'
 import { TimeAccount } from '../../admission/scheduler.ts'
 import { showStreamCut } from '../../protocol/stream-cut.ts'
 import { answer, refusal, serveHttp, until } from '../../test-support/harness/http.ts'
@@ -131,16 +132,8 @@ test('http memory: reads that wake together format nothing while their principal
     query: { decode: true, limit: 1 },
   }))
   const woken = Promise.withResolvers<void>()
-  let formatted = 0
-  const decoded = {
-    members: {
-      length: 0,
-      toString: () => {
-        formatted++
-        return ''
-      },
-    },
-  }
+  const formatted = t.mock.method(JsonWriter.prototype, 'toBuffer').mock
+  const decoded = { members: '' }
   const decode = t.mock.method(Decoder.prototype, 'decode', () => woken.promise.then(() => [decoded]))
   const response = await call('/api/follow', { json: { reads } })
   await until(() => decode.mock.callCount() === reads.length)
@@ -148,7 +141,7 @@ test('http memory: reads that wake together format nothing while their principal
   woken.resolve()
   await sleep(1)
   usedUp.mock.restore()
-  strictEqual(formatted, 0)
+  strictEqual(formatted.callCount(), 0)
   strictEqual((await response.text()).match(/"value":1/g)?.length, reads.length)
-  strictEqual(formatted, reads.length)
+  strictEqual(formatted.callCount(), reads.length)
 })

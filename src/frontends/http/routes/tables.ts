@@ -1,4 +1,5 @@
 /** `/api/tables`. The version of an entry is its entity tag (RFC 9110). */
+import { JsonWriter } from '../../../base/parsing/json-writer.ts'
 import type { FastifyRequest } from 'fastify'
 import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
@@ -6,7 +7,7 @@ import type { EntriesOptions, Entry, Table } from '../../../client/table-handle.
 import { scopedName, writtenName } from '../../../protocol/names.ts'
 import { readBody, checkJson } from '../bodies.ts'
 import { signalOf } from '../context.ts'
-import { contentOf, ENCODING } from '../event-bodies.ts'
+import { writeContent, ENCODING } from '../event-bodies.ts'
 import { BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
@@ -176,7 +177,10 @@ function tableOf({ session, params }: TableRequest): Table<Uint8Array> {
 }
 
 function show({ key, version, value }: Entry<Uint8Array>, encoding?: 'base64'): string {
-  return `${JSON.stringify({ key, version }).slice(0, -1)},${contentOf(value as Buffer, encoding)}}`
+  const json = new JsonWriter().text(`${JSON.stringify({ key, version }).slice(0, -1)},`)
+  return writeContent(json, value as Buffer, encoding)
+    .text('}')
+    .toString()
 }
 
 /** Runs a write under the conditions of the request. `ifVersion` is null if the key must have no entry. */
