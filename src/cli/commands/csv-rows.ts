@@ -9,6 +9,15 @@ import type { CsvOptions } from './line-records.ts'
 
 const JSON_NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/
 
+interface Column {
+  readonly name: string
+  /** The JSON before its value. */
+  readonly member: string
+  readonly hasNumbers: boolean
+  /** An earlier column has no name either. */
+  readonly isRepeated: boolean
+}
+
 /** Like `LineSplitter`. It throws a `CommandError` for a bad row, after it has returned the rows before it. */
 export class CsvRows {
   /** The line on which the last row ends. */
@@ -16,7 +25,7 @@ export class CsvRows {
   readonly #options: CsvOptions
   readonly #parser: Parser
   readonly #rows = new Fifo<{ fields: string[]; line: number }>()
-  #columns: readonly string[] | undefined
+  #columns: readonly Column[] | undefined
   #extraLines = 0
 
   constructor(options: CsvOptions) {
@@ -32,7 +41,8 @@ export class CsvRows {
       // A stream would discard its buffered rows at an error.
       on_record: (fields, { lines }) => {
         // Inside quotes, the parser counts CRLF as two lines.
-        for (const field of fields) this.#extraLines += field.split('\r\n').length - 1
+        for (const field of fields)
+          if (field.includes('\r\n')) this.#extraLines += field.split('\r\n').length - 1
         // Spreadsheets also save the empty rows that were formatted.
         if (fields.some((field) => field !== '')) this.#rows.push({ fields, line: lines - this.#extraLines })
         return null
@@ -51,7 +61,7 @@ export class CsvRows {
       if (row.fields.some((field) => field.includes('\uFFFD')))
         throw this.#bad('is not UTF-8. Convert the input, for example with `iconv -f windows-1252 -t utf-8`')
       if (this.#columns !== undefined) return this.#jsonOf(this.#columns, row.fields)
-      this.#columns = this.#checked(row.fields)
+      this.#columns = this.#columnsOf(row.fields)
     }
     const error = this.#parser.errored as CsvError | null
     if (error === null) return undefined
@@ -67,34 +77,46 @@ export class CsvRows {
     return this.next()
   }
 
-  #checked(columns: readonly string[]): readonly string[] {
+  #columnsOf(names: readonly string[]): readonly Column[] {
+    const numbers = new Set(this.#options.numbers)
+    const seen = new Set<string>()
+    const columns = names.map((name) => {
+      const isRepeated = seen.has(name)
+      if (isRepeated && name !== '') throw this.#bad(`names the column ${JSON.stringify(name)} twice`)
+      seen.add(name)
+      return { name, member: `,${JSON.stringify(name)}:`, hasNumbers: numbers.has(name), isRepeated }
+    })
+    this.#check(names)
+    return columns
+  }
+
+  #check(columns: readonly string[]): void {
     const { keyColumn = [], timeColumn = [], numbers = [] } = this.#options
-    const repeated = columns.find((name, nth) => name !== '' && columns.indexOf(name) < nth)
-    if (repeated !== undefined) throw this.#bad(`names the column ${JSON.stringify(repeated)} twice`)
     if (columns.length === 1 && this.#options.delimiter === undefined && /[;\t]/.test(columns[0]!))
       throw this.#bad(`has no comma. Pass --delimiter '${columns[0]!.includes(';') ? ';' : '\\t'}'`)
     const missing = [keyColumn, timeColumn, numbers].flat().find((name) => !columns.includes(name))
-    if (missing === undefined) return columns
+    if (missing === undefined) return
     const hint = columns.length === 1 ? '. If no comma separates them, pass --delimiter' : ''
     throw this.#bad(`names no column ${JSON.stringify(missing)}, only ${JSON.stringify(columns)}${hint}`)
   }
 
-  #jsonOf(columns: readonly string[], fields: readonly string[]): Buffer {
+  #jsonOf(columns: readonly Column[], fields: readonly string[]): Buffer {
     if (fields.length !== columns.length)
       throw this.#bad(`has ${showCount(fields.length, 'column')}, but the first row has ${columns.length}`)
-    const members = columns.flatMap((name, nth) => {
+    let members = ''
+    for (let nth = 0; nth < fields.length; nth++) {
+      const { name, member, hasNumbers, isRepeated } = columns[nth]!
       const field = fields[nth]!
-      if (name === '' && field === '') return []
-      if (columns.indexOf(name) < nth)
+      if (name === '' && field === '') continue
+      if (isRepeated)
         throw this.#bad(`has a value in column ${nth + 1}, which has no name. Name it in the first row`)
-      return `${JSON.stringify(name)}:${this.#valueOf(name, field)}`
-    })
-    return Buffer.from(`{${members.join(',')}}`)
+      members += member + (hasNumbers ? this.#numberOf(name, field) : JSON.stringify(field))
+    }
+    return Buffer.from(`{${members.slice(1)}}`)
   }
 
   /** Guessing types would turn some postal codes into numbers. A number keeps its digits, however many it has. */
-  #valueOf(column: string, field: string): string {
-    if (this.#options.numbers?.includes(column) !== true) return JSON.stringify(field)
+  #numberOf(column: string, field: string): string {
     if (field.trim() === '') return 'null'
     if (JSON_NUMBER.test(field.trim())) return field.trim()
     throw this.#bad(
