@@ -47,7 +47,8 @@ export const NDJSON = 'application/x-ndjson'
 /** A batch is validated before any of it is stored, so all of it is in memory at once. */
 const BODY_BYTES_MAX = 2 * EVENT_BYTES_MAX
 const EVENTS_MAX = 100_000
-const METADATA_BYTES_USUAL = 256
+/** An estimate of the JSON around an event's value, for the first size of a buffer. */
+export const METADATA_BYTES_USUAL = 256
 
 interface WriteQuery {
   readonly key?: string

@@ -1,4 +1,5 @@
 /** The routes of a queue's workers. They keep no state, so any node serves any request. */
+import { JsonWriter } from '../../../base/parsing/json-writer.ts'
 import type { FastifyRequest } from 'fastify'
 import { anyOf } from '../../../base/concurrency/waiting.ts'
 import {
@@ -13,7 +14,7 @@ import type { QueueService } from '../../../protocol/controller/queues.ts'
 import { unpack } from '../../../protocol/segment/envelope.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
-import { ENCODING, RECORD, recordMembers } from '../event-bodies.ts'
+import { ENCODING, RECORD, METADATA_BYTES_USUAL, writeRecord } from '../event-bodies.ts'
 import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
 import { type AddRoute, asJson, COUNT, ok, optional, type Params } from '../routes/resources.ts'
 import { IN_STREAM, type InStream, integer, JOB_ID } from './schemas.ts'
@@ -177,11 +178,16 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
     const decoded = query.decode === true ? await new Decoder(backend, request).decode(records, signal) : []
     signal.throwIfAborted()
     const startMs = performance.now()
-    const texts = jobs.map((job, nth) => {
-      const members = recordMembers(records[nth]!, query) + (decoded[nth]?.members ?? '')
-      return `{"id":"${job.id}","receipt":"${job.receipt}","attempt":${job.attempt},${members}}`
-    })
+    const json = new JsonWriter(
+      jobs.reduce((sum, { event }) => sum + event.length + METADATA_BYTES_USUAL, 0),
+    ).text('{"jobs":[')
+    for (const [nth, { id, receipt, attempt }] of jobs.entries()) {
+      json.text(`${nth === 0 ? '' : ','}{"id":"${id}","receipt":"${receipt}","attempt":${attempt},`)
+      writeRecord(json, records[nth]!, query)
+        .text(decoded[nth]?.members ?? '')
+        .text('}')
+    }
     transportOf(request).flow.spend(performance.now() - startMs)
-    return `{"jobs":[${texts.join(',')}],"leaseMs":${leaseMs}${isAlone ? ',"alone":true' : ''}}`
+    return json.text(`],"leaseMs":${leaseMs}${isAlone ? ',"alone":true' : ''}}`).toString()
   }
 }

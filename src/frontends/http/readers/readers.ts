@@ -2,17 +2,18 @@
  * The readers of groups that stand in for HTTP clients. In a cluster, a reader's name decides which node has it, and the
  * other nodes forward its calls. A reader moves by joining its group on another node, which replaces the one with the same name.
  */
+import { JsonWriter } from '../../../base/parsing/json-writer.ts'
 import type { Caller } from '../../../access/caller.ts'
 import { readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group-handle.ts'
 import type { OnMissed } from '../../../client/read/gaps.ts'
-import { rawStream, recordOf } from '../../../client/records.ts'
+import { rawStream, type RawEvent, recordOf } from '../../../client/records.ts'
 import { routingKeyHash } from '../../../protocol/hash.ts'
 import { scopedName, writtenName } from '../../../protocol/names.ts'
 import type { Backend } from '../../backend.ts'
 import type { Sessions } from '../../sessions.ts'
 import type { HttpNodes } from '../context.ts'
-import { recordMembers } from '../event-bodies.ts'
+import { METADATA_BYTES_USUAL, writeRecord } from '../event-bodies.ts'
 import { streamMember } from '../event-text.ts'
 import { HttpError, type Problem, problemOf } from '../problems.ts'
 import { type Batch, nodeOfReceipt, type Poll, PolledReader, staleReceipt } from './reader.ts'
@@ -122,13 +123,8 @@ export class PolledReaders {
         return (this.#find(name, caller) ?? this.#join(name, caller, onMissed)).poll(call, signal)
       }
       case 'take': {
-        const shown = reader
-          ?.eventsOf(call.receipt)
-          ?.map(
-            (event) =>
-              `{${recordMembers(recordOf(event))}${streamMember(writtenName(call.stream), event.stream)},"pointer":"${event.pointer}"}`,
-          )
-        return shown && `[${shown.join(',')}]`
+        const events = reader?.eventsOf(call.receipt)
+        return events && showEvents(writtenName(call.stream), events)
       }
       case 'acknowledge':
         if (reader === undefined) throw staleReceipt()
@@ -191,4 +187,15 @@ function nodeOf(nodes: HttpNodes, name: ReaderName, call: Call): number | undefi
     .filter(({ isActive }) => isActive)
     .map((node) => ({ id: node.id, weight: routingKeyHash(`${node.name}/${keyOf(name)}`) }))
     .toSorted((one, other) => other.weight - one.weight)[0]?.id
+}
+
+function showEvents(asked: string, events: readonly RawEvent[]): string {
+  const json = new JsonWriter(
+    events.reduce((sum, { value }) => sum + (value?.length ?? 0) + METADATA_BYTES_USUAL, 0),
+  ).text('[')
+  for (const [nth, event] of events.entries()) {
+    writeRecord(json.text(nth === 0 ? '{' : ',{'), recordOf(event))
+    json.text(`${streamMember(asked, event.stream)},"pointer":"${event.pointer}"}`)
+  }
+  return json.text(']').toString()
 }
