@@ -52,6 +52,11 @@ async function open(directory: string, options?: OpenOptions): Promise<OpenStore
   return (await import('millrace')).open(directory, options)
 }
 
+/** Makes the call for 100 keys at once. */
+function hundred(call: (key: string) => Promise<unknown>): Promise<unknown> {
+  return Promise.all(Array.from({ length: 100 }, (_, nth) => call(`key ${nth}`)))
+}
+
 const openWriteAndRead: Scenario['prepare'] = async (directory) => async (nth) => {
   const store = await open(join(directory, `${nth}`))
   const stream = store.stream('shop/orders', KEYED)
@@ -69,6 +74,31 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     async prepare(directory) {
       const stream = (await open(directory)).stream('shop/orders', KEYED)
       return () => stream.write(EVENT)
+    },
+  },
+  '100 idempotent writes': {
+    runs: { warmUp: 5, counted: 10 },
+    async prepare(directory) {
+      const stream = (await open(directory)).stream('shop/orders')
+      return async (nth) => {
+        await hundred((key) => stream.write(EVENT, { key, idempotencyKey: `${key} ${nth}` }))
+        // The controller stores the keys 50 ms later, which would otherwise overlap with the next run.
+        await setTimeout(200)
+      }
+    },
+  },
+  '100 writes with ifTail': {
+    runs: { warmUp: 5, counted: 10 },
+    async prepare(directory) {
+      const stream = (await open(directory)).stream('shop/orders', { create: {} })
+      return () => hundred(async (key) => stream.write(EVENT, { key, ifTail: await stream.cut('tail') }))
+    },
+  },
+  '100 puts and gets': {
+    runs: { warmUp: 5, counted: 10 },
+    async prepare(directory) {
+      const table = (await open(directory)).table('shop/stock')
+      return () => hundred((key) => table.put(key, EVENT).then(() => table.get(key)))
     },
   },
   'new stream': {
