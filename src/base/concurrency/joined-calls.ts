@@ -1,6 +1,6 @@
 /** Makes one request of the calls of one tick. Each call still gets its own answer, error and abort. */
 import type { Clock } from '../host.ts'
-import { onAborted, orAborted } from './waiting.ts'
+import { isSignal, onAborted, orAborted } from './waiting.ts'
 
 export interface Joining<T, R> {
   /** Resolves with a result for each item. The signal aborts once those of all callers have. */
@@ -40,7 +40,9 @@ export class JoinedCalls<T, R> {
     if (this.#waiting.length === 0)
       (this.#clock.afterMicrotasks ?? this.#clock.defer).call(this.#clock, this.#flush)
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ item, signal, resolve, reject })
+      // This also rejects what is no signal, before it can fail the others.
+      signal?.throwIfAborted()
+      this.#waiting.push({ item, signal: isSignal(signal) ? signal : undefined, resolve, reject })
     })
   }
 

@@ -319,6 +319,18 @@ test('idempotencyKey: shared transactions with overlapping keys store each write
     })
 })
 
+test('cut: a call with something other than a signal fails alone', async () => {
+  await using store = await testStore()
+  const payments = paymentsOf(store)
+  await payments.create()
+  const signals = [new AbortController(), new AbortController().signal, null] as AbortSignal[]
+  const outcomes = await Promise.allSettled(signals.map((signal) => payments.cut('tail', { signal })))
+  deepStrictEqual(
+    outcomes.map(({ status }) => status),
+    ['rejected', 'fulfilled', 'fulfilled'],
+  )
+})
+
 test('ifTail: the calls of one tick share their lookups, and each sees the writes before it', async (t) => {
   await simulate(1, async (world) => {
     const server = await securedServer(world, {})
