@@ -38,6 +38,7 @@ const PARTS = [
   'kafka-clients',
   'shares',
   'records',
+  'breadth',
   'start',
   'open',
   'idle',

@@ -5,6 +5,7 @@ import type { Results } from '../results.ts'
 import { checkOut } from '../../interop/checkout.ts'
 import { measureArchive, measureHistory } from './storage/archive.ts'
 import { measureBacklog } from './server/backlog.ts'
+import { measureBreadth } from './breadth/breadth.ts'
 import { measureBucket } from './scale/bucket.ts'
 import { measureCluster } from './cluster/cluster.ts'
 import { measureCrash } from './server/crash.ts'
@@ -58,6 +59,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   'kafka-clients': measureKafkaClients,
   shares: measureShares,
   records: measureRecords,
+  breadth: measureBreadth,
   crash: measureCrash,
   start: measureStart,
   open: measureOpening,
