@@ -138,6 +138,7 @@ export class Tenants {
   readonly #isPaced: boolean
   readonly #tenants = new Map<string, Tenant>()
   #rules: TenantRules = new Map()
+  #hasGuarantees = false
   #demandSinceMs: number
   #sweptMs = 0
 
@@ -159,6 +160,14 @@ export class Tenants {
     return this.#clock.monotonicMs() < this.#mclock.pacedUntilMs ? this.capacity : undefined
   }
 
+  /**
+   * The rate beyond which chunks must not be uploaded concurrently. It holds on every node as soon as there is a guarantee,
+   * because uploads take seconds, and a guaranteed segment can move here at any time.
+   */
+  get uploadLimit(): number | undefined {
+    return this.#hasGuarantees ? this.capacity : undefined
+  }
+
   /** Whether a write waits for its turn. */
   get hasWaitingWrites(): boolean {
     return [...this.#tenants.values()].some((one) => one.queue.waitingBytes + one.deliveries.waitingBytes > 0)
@@ -167,6 +176,7 @@ export class Tenants {
   /** Replaces all rules. Debts carry over. */
   setRules(rules: TenantRules): void {
     this.#rules = rules
+    this.#hasGuarantees = rules.values().some(({ guarantees }) => guarantees.size > 0)
     for (const scope of rules.keys()) {
       const isRefused = (): boolean => this.#rules.get(scope)?.refusals?.data !== undefined
       if (isRefused()) this.onOutage('quota', scope, isRefused)

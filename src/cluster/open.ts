@@ -60,6 +60,8 @@ export interface NodeOptions extends SegmentStoreOptions {
   readonly stopping?: AbortSignal | undefined
   /** While a guarantee is in use, the bytes per second that the node admits. */
   readonly writeLimit?: () => number | undefined
+  /** See `ArchiveParts`. */
+  readonly uploadLimit?: () => number | undefined
   /** Called after `onHeld`. */
   readonly hasAuthentication: () => boolean
   readonly users: NodeUsers
@@ -269,7 +271,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     containers,
     store: database?.forChunks(bucket) ?? bucket,
     file: (chunks) => claimOf(host, chunks, rosters, database && overdueChunksIn(objects)),
-    writeLimit: options.writeLimit,
+    uploadLimit: options.uploadLimit,
     localBytesMax:
       database && Math.min(scratch.bytesMax / 2, DATABASE_FILES * (cluster.fileCostMax ?? FILE_COST_MAX)),
     graceMs: options.archive?.graceMs,

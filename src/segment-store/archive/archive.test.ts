@@ -123,7 +123,7 @@ test('archive: under a write limit, uploads overlap only if the log is short of 
             return objects.create(name, pieces, wait)
           },
         }))
-      const options: Partial<ArchiveParts> = { localBytesMax, writeLimit: () => 1 }
+      const options: Partial<ArchiveParts> = { localBytesMax, uploadLimit: () => 1 }
       const { store, close } = await start(world, options, { host })
       for (const name of ['a', 'b', 'c'])
         await store.stream(name, { key: () => '' }).writeAll(range(0, 120).map(eventOf))

@@ -157,7 +157,7 @@ export interface ArchiveParts extends ArchiveOptions {
   readonly containers: readonly Container[]
   readonly cacheBytesMax: number
   /** While it returns a rate in bytes per second, chunks are uploaded concurrently only to reach that rate. */
-  readonly writeLimit?: (() => number | undefined) | undefined
+  readonly uploadLimit?: (() => number | undefined) | undefined
   readonly tasks: Tasks | undefined
   readonly onEvent: (event: ArchiveEvent) => void
 }
@@ -210,7 +210,7 @@ export class Archive implements ContainerArchive {
       ...shared,
       time: containers[0]!.time,
       log: parts.log,
-      writeLimit: parts.writeLimit,
+      uploadLimit: parts.uploadLimit,
       chunkBytes: parts.chunkBytes ?? CHUNK_BYTES,
       localBytesMax: parts.localBytesMax,
       mayExpire: watchExpiry(objects, tasks),

@@ -82,7 +82,7 @@ export interface ArchiverParts {
    */
   mayExpire(): boolean
   /** See `ArchiveParts`. */
-  readonly writeLimit?: (() => number | undefined) | undefined
+  readonly uploadLimit?: (() => number | undefined) | undefined
   formatOf(container: Container, segment: Segment): ChunkFormat
   readonly tasks: Tasks
   /** Called when a chunk was uploaded. `isUsed` is false if its bytes were deleted meanwhile. */
@@ -330,7 +330,7 @@ export class Archiver {
     if (object === undefined || isTruncated() || waitingBytes(segment) === 0) return
     const name = format.nameOf(chunk)
     this.uploading.add(name)
-    const rate = this.#isShortOfSpace ? undefined : this.#parts.writeLimit?.()
+    const rate = this.#isShortOfSpace ? undefined : this.#parts.uploadLimit?.()
     // Only this process uses this term for the segment, so an object that exists is from an attempt whose answer was lost.
     if (await this.#slots.run(object.length, rate, () => objects.tryCreate(name, object))) {
       const outcome = container.submit({

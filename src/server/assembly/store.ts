@@ -68,6 +68,7 @@ export async function openStore(context: Context, restarts?: Restarts): Promise<
   const node = await ClusterNode.open({
     ...storeOptions(users),
     writeLimit: () => context.admission.tenants.writeLimit,
+    uploadLimit: () => context.admission.tenants.uploadLimit,
     tasks,
     cluster: options.cluster,
     users,
