@@ -348,7 +348,7 @@ export class LogWriter {
     const markerBytes = batch === undefined && this.#isWriting(this.#file) ? PAGE_BYTES : 0
     const leavesEarly =
       this.#file.fileNumber < this.#rollsTo ||
-      (this.#file.isSparse && ready?.isSparse === false && preparer.needsZeros)
+      (this.#file.isSparse && ready?.isSparse === false && preparer.zeros.isNeeded)
     if (leavesEarly && ready !== undefined && hasSpace(ready, needed, 0)) return ready
     if (this.#file.takesFrames(this.#options.run) && hasSpace(this.#file, needed, kept + markerBytes))
       return this.#file
@@ -403,7 +403,7 @@ export class LogWriter {
     this.#puts.add(put)
     void put.then(() => this.#puts.delete(put))
     const { preparer, run, file: first } = this.#options
-    if (batch.frames.length > 0) preparer.onWrite(batch.bytes)
+    if (batch.frames.length > 0) preparer.zeros.onWrite(batch.bytes)
     const isStartup = file === first && file.position < file.bytes * PREPARE_AFTER && batch.frames.length > 0
     if (!isStartup || run.reserve.isShort) preparer.prepare(0)
   }
@@ -413,13 +413,15 @@ export class LogWriter {
    * reserve, or is retried until there is space. Resolves with false if the log stops first.
    */
   async #put({ file, buffers, position, bytes }: Batch, slot: number): Promise<boolean> {
-    const { run, clock } = this.#options
+    const { run, clock, preparer } = this.#options
     const write = (): Promise<void> =>
       run.reserve.lend(() => file.writeDurable(run.disk, slot, buffers, position))
     try {
       const startMs = clock.monotonicMs()
       await write()
-      this.syncDurations.record(clock.monotonicMs() - startMs)
+      const tookMs = clock.monotonicMs() - startMs
+      this.syncDurations.record(tookMs)
+      preparer.zeros.onWritten(tookMs, { isBesideZeros: preparer.isBusy })
       return true
     } catch (error) {
       if (!isFull(error)) throw error

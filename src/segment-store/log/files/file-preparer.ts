@@ -1,7 +1,6 @@
 /**
  * Preallocates the next log file while the current one is being written, by recycling a freed file or zero-filling a
- * new one. Zeros double the bytes that reach the disk, and spare each fsync a change of file system metadata. That pays only
- * for small writes. So while they are large, and the volume has space for many more files, the next one is sparse.
+ * new one. While zeros do not pay (zero-filling.ts), and the volume has space for many more files, the next one is sparse.
  *
  * The reserve must be at least as large as any log file, so the writer gets a new file only if both fit. On a full
  * volume the next file borrows from the reserve, but only once a frame needs it. The preparer then retries until the
@@ -22,14 +21,13 @@ import {
 } from './log-file.ts'
 import type { SpareFile } from './log-file.ts'
 import { freeBytesOf, removeIfThere } from './files.ts'
+import { ZeroFilling } from './zero-filling.ts'
 
 const SPARES_MAX = 2
 /** In multiples of `fileBytesMax`. A recycled file never shrinks, so larger ones would keep the log above its local size. */
 const SPARE_SIZE_MAX = 4
 /** A file may be sparse only if this many would fit, so that it fills up long before the volume does. */
 const SPARSE_AMONG = 16
-/** About this many recent writes make the average size. */
-const WRITES_AVERAGED = 32
 const RETRY_MS = 500
 /**
  * The pause after each small step limits zeros to 50 MB/s. A cloud volume delays all writes for the rest of a time slice once its
@@ -49,7 +47,7 @@ export interface FilePreparerOptions {
   readonly fileNumber: number
   readonly fileBytesFirst: number
   readonly fileBytesMax: number
-  /** New files are sparse while the average write has this size. */
+  /** See `ZeroFilling`. */
   readonly sparseFromBytes: number
   /** Called when a file is ready, or when there is no space for one. */
   readonly onChange: () => void
@@ -63,6 +61,7 @@ export interface FilePreparerOptions {
 export class FilePreparer {
   /** A recycled file keeps stale frames, so an erasure turns this off. */
   recycles = true
+  readonly zeros: ZeroFilling
   readonly #options: FilePreparerOptions
   readonly #spares: SpareFile[] = []
   #fileNumber: number
@@ -73,8 +72,6 @@ export class FilePreparer {
   #waitingBytes = 0
   #ready: LogFile | undefined
   #making: Promise<void> | undefined
-  /** The moving average of the sizes of the log's writes. */
-  #writeBytes = 0
   /** How fast the log has consumed its last file, in bytes per millisecond. */
   #logRate = 0
   /** The last file handed to the writer, and when. */
@@ -87,6 +84,7 @@ export class FilePreparer {
 
   constructor(options: FilePreparerOptions) {
     this.#options = options
+    this.zeros = new ZeroFilling(options.clock, options.sparseFromBytes)
     this.#fileNumber = options.fileNumber
     this.#fileBytes = Math.min(options.fileBytesFirst * 2, options.fileBytesMax)
   }
@@ -110,13 +108,9 @@ export class FilePreparer {
     return this.#spares
   }
 
-  /** Writes have become so small that the log should leave a sparse file early. The margin keeps it from doing so again and again. */
-  get needsZeros(): boolean {
-    return this.#writeBytes < this.#options.sparseFromBytes / 4
-  }
-
-  onWrite(bytes: number): void {
-    this.#writeBytes += (bytes - this.#writeBytes) / WRITES_AVERAGED
+  /** Whether a file is being made. That takes long only if it is zero-filled. */
+  get isBusy(): boolean {
+    return this.#making !== undefined
   }
 
   /** Starts preparing a file for a frame of this size, unless one is ready. Also refills a short reserve. */
@@ -211,7 +205,7 @@ export class FilePreparer {
 
   /** The prepared file is sparse, and the large writes have ended since. */
   get #isOutdated(): boolean {
-    return this.#ready?.isSparse === true && this.needsZeros && this.#waitingBytes === 0
+    return this.#ready?.isSparse === true && this.zeros.isNeeded && this.#waitingBytes === 0
   }
 
   #isReadyFor(frameBytes: number): boolean {
@@ -285,8 +279,8 @@ export class FilePreparer {
   }
 
   async #maySparse(bytes: number): Promise<boolean> {
-    const { run, sparseFromBytes } = this.#options
-    if (this.#writeBytes < sparseFromBytes || run.reserve.isShort) return false
+    const { run } = this.#options
+    if (this.zeros.pays || run.reserve.isShort) return false
     return ((await freeBytesOf(run)) ?? 0) >= SPARSE_AMONG * bytes
   }
 
