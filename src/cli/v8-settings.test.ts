@@ -1,4 +1,5 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { setTimeout } from 'node:timers/promises'
 import { test } from 'node:test'
 import { GCProfiler, getHeapSpaceStatistics } from 'node:v8'
@@ -46,4 +47,22 @@ test('v8 settings: a small buffer retains little more than its own size', () => 
   // The pool in use is still a large one.
   const buffers = Array.from({ length: 2000 }, () => Buffer.allocUnsafe(100))
   ok(buffers.at(-1)!.buffer.byteLength < 2000)
+})
+
+test('v8 settings: objects of a kind that has outlived collections still begin in the young generation', () => {
+  const program = `
+    import { getHeapSpaceStatistics } from 'node:v8'
+    import { stopPretenuring } from ${JSON.stringify(import.meta.resolve('./v8-settings.ts'))}
+    stopPretenuring()
+    const oldBytes = () => getHeapSpaceStatistics().find((one) => one.space_name === 'old_space').space_used_size
+    const make = (number) => ({ number })
+    const backlog = Array.from({ length: 2e6 }, (_, number) => make(number))
+    gc({ type: 'minor' })
+    gc({ type: 'minor' })
+    const before = oldBytes()
+    for (let number = 0; number < 5e5; number++) globalThis.last = make(number)
+    console.log(oldBytes() - before, backlog.length)`
+  const flags = ['--expose-gc', '--max-semi-space-size=1', '--no-incremental-marking', '--input-type=module']
+  const grownBytes = Number.parseInt(execFileSync(process.execPath, [...flags, '-e', program]).toString(), 10)
+  ok(grownBytes < 2e6, `The old generation has grown by ${grownBytes} bytes`)
 })

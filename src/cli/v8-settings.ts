@@ -34,6 +34,14 @@ export function tuneCompilers(): void {
 }
 
 /**
+ * During a backlog, requests outlive young collections. V8 then allocates all later ones in the old generation, where they keep their
+ * data alive. At 20,000 appends a second, that causes a full collection every 5 s. Call this after startup, whose objects do last.
+ */
+export function stopPretenuring(): void {
+  setFlagsFromString('--no-allocation-site-pretenuring')
+}
+
+/**
  * A small buffer keeps Node's whole pool slab alive, up to 64 KiB, and clients control how long a reply lives. With a
  * small slab, a reply retains little more memory than it is charged for.
  */

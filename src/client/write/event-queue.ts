@@ -66,10 +66,13 @@ export class Batch {
   /** Stays set after a rewind. */
   wasSent = false
   next: Batch | undefined
-  /** One item for each event. They begin with room for one, because most batches of a quiet segment get no more. */
-  hashes: number[] = [Number.NaN]
-  completions: (Completion | undefined)[] = [undefined]
-  metadata: EventMetadata[] = [undefined]
+  /**
+   * One item for each event. They begin with room for one, because most batches of a quiet segment get no more. After a backlog,
+   * V8 would allocate array literals in the old generation, where they keep their items alive.
+   */
+  hashes: number[] = Array.of(Number.NaN)
+  completions: (Completion | undefined)[] = Array.of(undefined)
+  metadata: EventMetadata[] = Array.of(undefined)
 
   constructor(queue: EventQueue, slab: Slab, start: number) {
     this.queue = queue

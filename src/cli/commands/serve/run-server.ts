@@ -15,6 +15,7 @@ import { CommandError, Exit } from '../../exit.ts'
 import {
   releaseStartupMemory,
   shrinkBufferPool,
+  stopPretenuring,
   tuneCompilers,
   releaseMemoryAfterBursts,
 } from '../../v8-settings.ts'
@@ -121,6 +122,7 @@ export async function serve(
     // Node saves the compiled code of libraries only at a normal exit. Saving it now speeds up the next start even after a kill.
     flushCompileCache()
     tuneCompilers()
+    stopPretenuring()
     releaseMemoryAfterBursts()
     const atStart = performance.eventLoopUtilization()
     setTimeout(() => releaseStartupMemory(performance.eventLoopUtilization(atStart)), TRIM_AFTER_MS).unref()
