@@ -39,6 +39,7 @@ const PARTS = [
   'shares',
   'records',
   'breadth',
+  'stall',
   'start',
   'open',
   'idle',

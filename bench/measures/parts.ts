@@ -30,6 +30,7 @@ import { measureScaleOut } from './cluster/scale-out.ts'
 import { measureGrowth } from './scale/growth.ts'
 import { measureShares } from './work/shares.ts'
 import { measureWindows } from './work/windows.ts'
+import { measureStall } from './server/stall.ts'
 import { measureStart } from './server/start.ts'
 import { measureManyStreams, measureStreams } from './scale/streams.ts'
 
@@ -60,6 +61,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   shares: measureShares,
   records: measureRecords,
   breadth: measureBreadth,
+  stall: measureStall,
   crash: measureCrash,
   start: measureStart,
   open: measureOpening,

@@ -21,6 +21,7 @@ import { median } from '../activity.ts'
 import { drain } from '../measures/work/queues.ts'
 import { ownProgram } from '../program.ts'
 import { BODIES, EVENTS, JOBS, medianMsOf, nextBody, SMALL_BYTES, type Written, writeFor } from './loads.ts'
+import { startPipeline } from './pipeline.ts'
 
 const DATABASE = 'bench'
 const SEGMENTS = 16
@@ -47,6 +48,7 @@ const parts = choose(
     random: () => events('random'),
     json: () => events('json'),
     jobs,
+    pipeline,
     size,
     'fail-over': failOver,
   }).map(([name, run]) => ({
@@ -164,6 +166,23 @@ async function jobs(): Promise<void> {
     return count / (await drain(stream, count))
   })
   report(`jobs have ${show(ratio)} times the rate of the faster pg-boss`)
+}
+
+async function pipeline(): Promise<void> {
+  const position = (): Promise<string> => postgres.sql('SELECT pg_current_wal_lsn(), pg_current_xact_id()')
+  await onNode(async (store) => {
+    await using running = await startPipeline(store)
+    await running.write(seconds)
+    const [lsn, transaction] = (await position()).split('|')
+    const delays = await running.write(3 * seconds)
+    const row = await postgres.sql(`SELECT pg_current_wal_lsn() - '${lsn}', pg_current_xact_id()`)
+    const [bytes, last] = row.split('|').map(Number) as [number, number]
+    report(`${show(bytes / 3000 / seconds)} KB of WAL a second`)
+    report(`${show((last - Number(transaction)) / 3 / seconds)} commits a second`)
+    report(
+      `an output is read ${show(median(delays))} ms after its input, at most ${show(Math.max(...delays))}`,
+    )
+  })
 }
 
 async function size(): Promise<void> {
