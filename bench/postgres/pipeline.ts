@@ -1,4 +1,5 @@
 /** A light pipeline of two stages: `process()` enriches orders, and `windows()` totals them. */
+import { fail } from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Store } from '../../src/index.ts'
 import { until } from '../../scripts/harness/wait.ts'
@@ -33,9 +34,11 @@ export async function startPipeline(store: Store): Promise<Pipeline> {
     orders.group('enrich').process(({ value }, step) => step.write(enriched, value), { signal }),
     enriched.group('total').windows({
       sizeMs: 1000,
+      graceMs: 1000,
       initial: 0,
       add: (cents, { value }) => cents + value.cents,
       onClose: ({ key, value }, step) => step.write(totals, value, { key }),
+      onUncounted: (_event, _step, reason) => fail(`An order is ${reason}`),
       signal,
     }),
     readOutputs(),

@@ -22,6 +22,7 @@ import { Effects } from '../steps/effects.ts'
 import type { TableParts } from '../steps/handles.ts'
 import { type Input, Inputs } from './inputs.ts'
 import type { Skips } from './skips.ts'
+import { StepPace } from './step-pace.ts'
 import type { ProcessOptions } from './types.ts'
 
 const BATCHES_MAX = 256
@@ -116,6 +117,7 @@ interface SlowCall<T> {
 export class StepRunner<T, V> {
   readonly #parts: StepRunnerParts<T, V>
   readonly #search: CrashSearch
+  readonly #pace: StepPace
   readonly #checked = new WeakSet<Claim>()
   /** The most events in the next step. */
   #limit = 1
@@ -136,6 +138,7 @@ export class StepRunner<T, V> {
   constructor(parts: StepRunnerParts<T, V>) {
     this.#parts = parts
     this.#search = new CrashSearch(parts.source.stalls)
+    this.#pace = new StepPace(parts.context.host.clock)
   }
 
   async run(): Promise<Outcome> {
@@ -178,12 +181,17 @@ export class StepRunner<T, V> {
     const first = await source.next(signal)
     if (first === undefined) return undefined
     const batches = [first]
-    for (let bytes = first.data.length; bytes < INPUT_BYTES_TARGET && batches.length < BATCHES_MAX;) {
-      const batch = source.takeReady()
-      if (batch === undefined) break
-      batches.push(batch)
-      bytes += batch.data.length
+    let bytes = first.data.length
+    const gather = (): number => {
+      while (bytes < INPUT_BYTES_TARGET && batches.length < BATCHES_MAX) {
+        const batch = source.takeReady()
+        if (batch === undefined) return bytes
+        batches.push(batch)
+        bytes += batch.data.length
+      }
+      return Infinity
     }
+    await this.#pace.wait(gather, signal)
     for (const batch of batches) await form.values.prepareBatch?.(batch, signal)
     this.#fetchedMs = context.host.clock.monotonicMs()
     return new Inputs(batches, context)

@@ -51,6 +51,8 @@ interface Dependencies {
 
 /** A cleanup costs three fsyncs regardless of its size, so it lingers to batch. A waiting caller cuts this short. */
 const LINGER_MS = 50
+/** More steps usually follow one, and their worker keeps the process alive anyway. */
+const LINGER_MS_OF_STEPS = 1000
 const RETRY_MS_FIRST = 100
 const RETRY_MS_MAX = 3000
 
@@ -183,7 +185,8 @@ export class TransactionSettler {
       const hurry = new AbortController()
       this.#lingering.set(stream, hurry)
       // The timer keeps the process alive. Otherwise the next process would find these transactions still committing.
-      await pause(this.#parts.clock, LINGER_MS, hurry.signal)
+      const isOfStep = stream.lastMerged?.stored?.record.decidedBy !== undefined
+      await pause(this.#parts.clock, isOfStep ? LINGER_MS_OF_STEPS : LINGER_MS, hurry.signal)
       this.#lingering.delete(stream)
     }
     await this.#parts.finish(stream, stream.nextMerged(), 'committed')
