@@ -1,4 +1,6 @@
 /** State shared by all streams, readers, writers and transactions of one store. */
+import type { LruCache } from '../base/collections/lru.ts'
+import type { Segment } from './metadata/metadata.ts'
 import type { QueueContext } from './queue/workers.ts'
 import type { IfTailContext } from './write/if-tail.ts'
 import type { EventSink } from './write/event-sink.ts'
@@ -19,6 +21,8 @@ export interface StoreContext extends IfTailContext, QueueContext {
   readonly writerTimes: Set<WriterTime>
   /** All open sinks. They are closed with the store. */
   readonly sinks: Set<EventSink>
+  /** By stream, the sorted segments to which a write with `idempotencyKey` can go without a transaction. */
+  readonly keyedTargets: LruCache<string, readonly Segment[]>
   /** See `StoreParts`. */
   readonly hasManyCallers: boolean
   readonly plannedOutputs: PlannedOutputs

@@ -1,6 +1,7 @@
 /** The `Store` that `open` and `connect` return. */
 import { withWrittenFields } from '../protocol/names.ts'
 import type { Host } from '../base/host.ts'
+import { LruCache } from '../base/collections/lru.ts'
 import { CallsByName } from '../base/concurrency/joined-calls.ts'
 import { KeyedQueue } from '../base/concurrency/queues.ts'
 import { sleep } from '../base/concurrency/waiting.ts'
@@ -50,6 +51,9 @@ import { issueToken, type TokenOptions } from './token.ts'
 import type { StreamInfo } from './metadata/info.ts'
 import type { Json } from './values.ts'
 import { SinkPool, WriterBudget } from './write/sink-pool.ts'
+
+/** See `StoreContext.keyedTargets`. A front end keeps a thousand sessions. */
+const KEYED_SEGMENTS_MAX = { store: 16_384, session: 256 }
 
 /** A handle to a Millrace store, returned by `open` and `connect`. Create one per process and share it. */
 export interface Store extends Closeable {
@@ -343,6 +347,9 @@ class StoreHandle implements Store {
       writerTimes: new Set(),
       idleAuthors: [],
       writesInDoubt: new Set(),
+      keyedTargets: new LruCache(
+        parts.hasManyCallers ? KEYED_SEGMENTS_MAX.session : KEYED_SEGMENTS_MAX.store,
+      ),
       updates: new KeyedQueue(),
       joined: new CallsByName(host.clock),
       open: new Set(),

@@ -23,6 +23,7 @@ import {
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { HeldRange, TopicCall, TopicCalls, TopicLeaders } from '../protocol/kafka/topics.ts'
 import { parseScopedName, type StreamName, userStreamOf } from '../protocol/names.ts'
+import type { TakeKeys } from '../protocol/segment/keyed-append.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScalingProblem } from '../protocol/admin/scaling-problems.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
@@ -227,6 +228,8 @@ export interface Controller {
   catchUp(): Promise<void>
   /** Creates a segment of an open transaction, for its first writer. For a stream's own segment, see `Streams.leaveLostHistory`. */
   prepareSegment(segment: string, write?: FirstWrite): Promise<void>
+  /** For the segment store of a single server. */
+  readonly takeKeys: TakeKeys
   /** For Kafka's brokers. */
   readonly topics: TopicCall
   /** Precedes the shutdown of a single server. See `Expirer.finishOverdue`. */
@@ -415,6 +418,8 @@ export function createController(options: ControllerOptions): Controller {
       }
       await tasks.track(prepare().then(work))
     },
+    takeKeys: async (name, keys, store) =>
+      !tasks.signal.aborted && tasks.track(transactions.keyedAppends.takeKeys(prepare(), name, keys, store)),
     finishExpiry: async () => (options.isRescue ? undefined : expirer.finishOverdue()),
     interrupt,
     async close() {
@@ -570,6 +575,7 @@ function assemble(
       memory,
       findScope,
       hasTable,
+      isCluster: options.isCluster,
       format: sites.format,
       streamsBefore: (open, stream) => streamsBefore(streams, open, stream),
       noteTimes: (name, times) => watermarks.noteCommits(name, times),

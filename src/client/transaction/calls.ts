@@ -80,7 +80,8 @@ const TRIES_MAX = 6
 
 type EndCall = 'commitTransaction' | 'abortTransaction'
 
-export interface Begun extends Pick<CreateTxnResponse, 'keyState' | 'keyStates' | 'output'> {
+export interface Begun
+  extends Pick<CreateTxnResponse, 'keyState' | 'keyStates' | 'takesKeyedAppends' | 'output'> {
   /** The name by which it was begun, which can be an alias or a set. */
   readonly requested: string
   readonly calls: TransactionCalls
@@ -101,7 +102,7 @@ export async function beginTransaction(
     scaleGracePeriod: 0n,
     ...terms,
   }
-  const { txnId, activeSegments, keyState, keyStates, output } = await metadata
+  const { txnId, activeSegments, keyState, keyStates, takesKeyedAppends, output } = await metadata
     .unlessSealed(() => controller.createTransaction(request, { signal }), { signal })
     .catch((error: unknown) => {
       const isLimit = error instanceof ControllerError && error.code === 'failed-precondition'
@@ -117,6 +118,7 @@ export async function beginTransaction(
     segments,
     keyState,
     keyStates,
+    takesKeyedAppends,
     output,
   }
 }

@@ -14,6 +14,12 @@ import type { Stream } from '../stream.ts'
 
 const paymentsOf = (store: Store): Stream<number> => store.stream<number>('shop/payments', { key: String })
 
+/** As with a cluster, which takes no `keyed-append`. */
+function withTransactions(store: Store): Store {
+  contextOf(store).keyedTargets.set = () => undefined
+  return store
+}
+
 async function sorted(stream: Stream<number>): Promise<number[]> {
   const values = await readAll(stream)
   return values.toSorted((a, b) => a - b)
@@ -177,6 +183,7 @@ test('idempotencyKey: racing clients store each write once, through lost replies
       const server = new CrashingServer(world)
       await server.start()
       const stores = [0, 1, 2].map((n) => connect(world.node(`client-${n}`).host))
+      stores.slice(1).forEach(withTransactions)
       const first = paymentsOf(stores[0]!)
       await first.create({ scaling: { segments: 1 } })
       world.network.conditions.breakChance = 0.02
@@ -224,7 +231,7 @@ test('idempotencyKey: the writes of one tick share a transaction, and each gets 
   await simulate(1, async (world) => {
     const server = new CrashingServer(world)
     await server.start()
-    const store = connect(world.node('client').host)
+    const store = withTransactions(connect(world.node('client').host))
     await Promise.all([pay(store, 0), pay(store, -1, { idempotencyKey: 'k50' })])
     const begin = t.mock.method(contextOf(store).controller, 'createTransaction')
     const outcomes = await Promise.all(HUNDRED.map((n) => pay(store, n)))
@@ -245,7 +252,7 @@ test('idempotencyKey: an abort at any moment ends only its own write, which is s
   await simulate(1, async (world) => {
     const server = new CrashingServer(world)
     await server.start()
-    const store = connect(world.node('client').host)
+    const store = withTransactions(connect(world.node('client').host))
     await pay(store, 0)
     const seen = new Set<string>()
     for (let round = 1; !seen.has('done'); round++) {
@@ -290,6 +297,7 @@ test('idempotencyKey: shared transactions with overlapping keys store each write
       const server = new CrashingServer(world)
       await server.start()
       const stores = [0, 1, 2].map((n) => connect(world.node(`client-${n}`).host))
+      stores.slice(1).forEach(withTransactions)
       const payments = paymentsOf(stores[0]!)
       await payments.create({ scaling: { segments: 1 } })
       world.network.conditions.breakChance = 0.02

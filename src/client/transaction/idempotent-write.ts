@@ -1,10 +1,11 @@
 /**
  * Writes with `idempotencyKey`: a transaction that the controller commits only if none with one of its keys was committed.
- * The writes of one tick share their first attempt. A write that this leaves unsettled continues alone, and so gets its own error.
+ * The writes of one tick share their first attempt, unless the server stores them without a transaction (keyed-append.ts).
+ * A write that this leaves unsettled continues alone, and so gets its own error.
  */
 import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import { STREAM_TOKEN_TRANSACTIONS } from '../../protocol/access/stream-token-rights.ts'
-import type { Idempotency, KeyState } from '../../protocol/controller/messages.ts'
+import type { KeyState } from '../../protocol/controller/messages.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX } from '../../protocol/limits.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import {
@@ -17,8 +18,10 @@ import {
 } from '../errors.ts'
 import type { EventForm } from '../read/events.ts'
 import type { EncodedEvent } from '../write/event-pusher.ts'
+import { SINGLE_ORDER } from '../write/routing.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { type Begun, beginTransaction } from './calls.ts'
+import { appendWithKeys, type KeyedWrite } from './keyed-append.ts'
 import { TransactionHandle, type TransactionParts } from './transaction.ts'
 import { keyIn } from '../events/event-metadata.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
@@ -32,12 +35,6 @@ const TRIES_MAX = 6
 const LEASE_MS = STREAM_TOKEN_TRANSACTIONS.leaseMs
 /** A larger write gains nothing from sharing, and would delay the others. */
 const SHARED_BYTES_MAX = 1024 * 1024
-
-interface KeyedWrite {
-  readonly events: readonly EncodedEvent[]
-  readonly idempotency: Idempotency
-  readonly sending: Sending
-}
 
 /** Resolves when the events are readable, whichever call stored them. Rejects `conflict` and `unsupported`. */
 export async function writeOnce<T>(
@@ -84,14 +81,33 @@ async function firstAttempt<T>(
   const byKey = new Map<string, KeyedWrite>()
   for (const write of writes) byKey.getOrInsert(write.idempotency.key, write)
   const distinct = [...byKey.values()]
-  const outcomes = await attempt(parts, distinct, wait).catch((error: unknown) => {
+  const keylessHash = parts.form.keyOf === null ? keylessHashOf(distinct[0]!) : SINGLE_ORDER
+  const target = { stream: parts.calls.metadata.stream, keylessHash }
+  const appended = await appendWithKeys(parts.context, target, distinct, wait)
+  const settled = new Map<KeyedWrite, KeyState>(appended.map((write) => [write, 'committed']))
+  const rest = distinct.filter((write) => !settled.has(write))
+  try {
+    const outcomes = rest.length === 0 ? [] : await attempt(parts, rest, wait)
+    for (const [nth, outcome] of outcomes.entries()) settled.set(rest[nth]!, outcome)
+  } catch (error) {
     const failure = asMillraceError(error, parts.form.stream)
-    const isOfAll = isMillraceError(failure) && OF_ALL.includes(failure.code)
+    const isOfAll = appended.length === 0 && isMillraceError(failure) && OF_ALL.includes(failure.code)
     if (isOfAll || (writes.length === 1 && !asksAgain(error))) throw error
-    return []
-  })
-  const settled = new Map(outcomes.map((outcome, nth) => [distinct[nth], outcome]))
+  }
   return writes.map((write) => settled.get(write) ?? 'unused')
+}
+
+function noteTarget<T>({ context, calls }: TransactionParts<T>, begun: Begun): void {
+  const { stream } = calls.metadata
+  // An alias or a set can lead to another stream at any time.
+  if (begun.takesKeyedAppends !== true || begun.calls.name.stream !== stream)
+    return context.keyedTargets.delete(stream)
+  const segments = begun.segments.toSorted((one, other) => one.high - other.high)
+  context.keyedTargets.set(stream, segments, segments.length)
+}
+
+function keylessHashOf({ idempotency }: KeyedWrite): number {
+  return routingKeyHash(idempotency.key)
 }
 
 /** Resolves with the outcomes of the first writes. A server of an earlier format takes only one. */
@@ -116,6 +132,7 @@ async function attempt<T>(
   for (const [nth, state] of states.entries())
     writes[nth]!.sending.mayBeStored ||= state === 'committed' || state === 'committing'
   if (keyState !== 'unused') return states
+  noteTarget(parts, begun)
   const taken = writes.filter((_, nth) => states[nth] === 'unused')
   await using transaction = transactionOf(parts, begun, taken[0]!)
   await transaction.writeAll(
@@ -140,7 +157,7 @@ function transactionOf<T>(
     keyOf: parts.form.keyOf === null ? null : undefined,
     metadataOf: ({ metadata }) => metadata,
   }
-  const keylessHash = routingKeyHash(first.idempotency.key)
+  const keylessHash = keylessHashOf(first)
   return new TransactionHandle({ ...parts, form }, { ...begun, leaseMs: LEASE_MS, isNew: true, keylessHash })
 }
 

@@ -35,17 +35,10 @@ import { isSegmentError, unlessMissing, type Wait } from '../wire/segment-calls.
 import { type Author, type Append, ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
 import { withHeaders } from './event-queue.ts'
-import { viewOf } from '../../protocol/segment/envelope.ts'
-import {
-  beginEnvelope,
-  envelopeBytesMax,
-  isSameKey,
-  type Key,
-  keyIn,
-  refusalOf,
-} from '../events/event-metadata.ts'
+import { isSameKey, type Key, keyIn } from '../events/event-metadata.ts'
 import type { KeyHashes } from './key-hashes.ts'
 import type { KindGuard } from './kind-guard.ts'
+import { payloadsOf } from './one-append.ts'
 import { Routing, SINGLE_ORDER } from './routing.ts'
 
 /** How often other keys or scales may overtake a write. */
@@ -241,11 +234,8 @@ class ConditionalWrite<T> {
     const conflict = guard.refusalOf(routing.kind, target === metadata)
     if (conflict !== undefined) throw conflict
     const nowMs = context.host.clock.now()
-    const payloads = this.#events.map((event) => {
-      const refusal = refusalOf(metadata.stream, routing.hasEnvelopes, event.metadata)
-      if (refusal !== undefined) throw refusal
-      return routing.hasEnvelopes ? envelopeOf(event, nowMs) : event.bytes
-    })
+    const { hasEnvelopes } = routing
+    const payloads = payloadsOf(this.#events, { stream: metadata.stream, hasEnvelopes, nowMs })
     const hash = this.#key === undefined ? SINGLE_ORDER : context.keyHashes.of(this.#key)
     const segment = routeOf(open, routing.hashOf(hash, this.#events[0]!.metadata))!
     return { target, open: open.map(({ id }) => id), segment, data: oneAppendOf(payloads, metadata.stream) }
@@ -331,12 +321,6 @@ async function append(
     // An attempt that is still in flight must not be mistaken for the next call's.
     if (!writer.isInDoubt) idleAuthors.push(author)
   }
-}
-
-function envelopeOf({ bytes, metadata }: EncodedEvent, nowMs: number): Buffer {
-  const envelope = Buffer.allocUnsafe(envelopeBytesMax(metadata) + bytes.length)
-  const at = beginEnvelope({ bytes: envelope, view: viewOf(envelope) }, 0, metadata, nowMs)
-  return envelope.subarray(0, at + bytes.copy(envelope, at))
 }
 
 function oneAppendOf(payloads: readonly Buffer[], stream: string): Buffer {

@@ -102,6 +102,8 @@ export function transactionCalls(
         activeSegments,
         delegationToken: '',
         ...ofKeys,
+        ...(asked &&
+          !issuer && { takesKeyedAppends: transactions.keyedAppends.arePossible(open, stream, record) }),
         ...(decidedBy && { output: identityOf(record, clock.now()) }),
       }
     },

@@ -8,6 +8,7 @@ import { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
 import { BRIEF_KEY_MS } from '../../client/brief-keys.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import type { StoreWithKeys } from '../../protocol/segment/keyed-append.ts'
 import type { FormatGate } from '../../protocol/store-format.ts'
 import { CLEANUP_RETRIES } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
@@ -45,6 +46,8 @@ const SWEEP_MS = 3_600_000
 const URGENT_SWEEP_MS = 60_000
 /** The fewest keys that a write checks for expiry. */
 const PAGE_KEYS = 101
+/** For keys that `addThrough` adds. */
+const EXPIRY_EVERY = 500
 const LISTED_KEYS = 1000
 /** A page's last retry may still be on its way when its time ends. */
 const IN_FLIGHT_MS = 30_000
@@ -130,6 +133,39 @@ export class IdempotencyKeys {
     for (const all of Map.groupBy(stored, ({ hashedIn }) => hashedIn).values())
       for (let first = 0; first < all.length; first += LISTED_KEYS)
         await this.#addTo(tableOf(stream, all[0]), all.slice(first, first + LISTED_KEYS))
+  }
+
+  /** Whether all keys of the stream are hashes. */
+  areHashed(stream: StreamIncarnation): boolean {
+    return this.#parts.format.allows('hashedKeys') && this.#parts.hasTable?.(tableOf(stream)) === false
+  }
+
+  /** Lets `store` add the keys, if they belong into one table, and the budget has room. Only `add` creates that table. */
+  async addThrough(
+    stream: StreamIncarnation,
+    keys: readonly NewKey[],
+    store: StoreWithKeys,
+  ): Promise<boolean> {
+    const atMs = this.#parts.time.now()
+    const stored = keys.map((one) => ({ ...hashed(one), digest: one.digest, atMs }))
+    if (new Set(stored.map(({ hashedIn }) => hashedIn)).size !== 1) return false
+    const table = tableOf(stream, stored[0])
+    void this.#sweepOften(false)
+    const onDurable = (tableSize: number): void => {
+      this.budget.count(table, tableSize)
+      // If this fails, the next sweep reports the cause.
+      if (tableSize % EXPIRY_EVERY < keys.length) this.#sweepIfDue(table).catch(() => undefined)
+    }
+    // Shared, so that concurrent writes share an fsync, while no expiry can remove the table.
+    return this.#changes.runShared(
+      table,
+      async () => this.budget.hasRoom(table) && store({ table, entries: hashUpdates(stored), onDurable }),
+    )
+  }
+
+  async #sweepIfDue(table: string): Promise<void> {
+    if ((await this.#changes.run(table, () => this.#expire(table, 1))) === 'unknown')
+      await this.#sweepTable(table)
   }
 
   #addTo(table: string, keys: readonly NewKey[]): Promise<void> {

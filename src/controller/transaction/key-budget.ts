@@ -6,7 +6,7 @@ import { FairShare } from '../../base/concurrency/fair-share.ts'
 import type { Problem } from '../../protocol/admin/activity.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { codedMessage } from '../../protocol/wire/coded-message.ts'
-import { parseTable } from './key-tables.ts'
+import { type KeyTable, parseTable } from './key-tables.ts'
 
 /** The memory of an entry of each layout, and of an empty table. */
 const HASH_BYTES = 170
@@ -26,7 +26,7 @@ export interface KeyUsage {
 export class KeyBudget {
   readonly #scopes: FairShare<string>
   readonly #issuers = new Map<string, FairShare<string>>()
-  readonly #tables = new Map<string, number>()
+  readonly #tables = new Map<string, { readonly owner: KeyTable; bytes: number }>()
 
   constructor(bytesMax: number) {
     this.#scopes = new FairShare(bytesMax)
@@ -34,21 +34,28 @@ export class KeyBudget {
 
   /** Notes how many entries a table has now. */
   count(table: string, entries: number): void {
-    const { scope, hashedIn, issuer = USERS } = parseTable(table)
+    const counted = this.#tables.getOrInsertComputed(table, () => ({ owner: parseTable(table), bytes: 0 }))
+    const { scope, hashedIn, issuer = USERS } = counted.owner
     const bytes = entries === 0 ? 0 : TABLE_BYTES + entries * (hashedIn ? HASH_BYTES : TEXT_BYTES)
-    const change = bytes - (this.#tables.get(table) ?? 0)
+    const change = bytes - counted.bytes
+    counted.bytes = bytes
     if (bytes === 0) this.#tables.delete(table)
-    else this.#tables.set(table, bytes)
     this.#scopes.take(scope, change)
     this.#issuers.getOrInsertComputed(scope, () => new FairShare(0)).take(issuer, change)
     if (this.#scopes.takenBy(scope) === 0) this.#issuers.delete(scope)
   }
 
-  /** Throws `memory-full` unless the table may get another key. */
+  /** Whether the table may get another key. */
+  hasRoom(table: string): boolean {
+    const { scope, issuer } = this.#tables.get(table)?.owner ?? parseTable(table)
+    return this.#used(scope) < 1 && this.#used(scope, issuer) < 1
+  }
+
+  /** Throws `memory-full` unless it has room. */
   requireRoom(table: string): void {
-    const { scope, stream, issuer } = parseTable(table)
+    if (this.hasRoom(table)) return
+    const { scope, stream } = parseTable(table)
     const isScopeFull = this.#used(scope) >= 1
-    if (!isScopeFull && this.#used(scope, issuer) < 1) return
     const owner = isScopeFull ? `scope ${scope}` : `the stream tokens of this issuer in scope ${scope}`
     const text = `${scope}/${stream} takes no new idempotency key, because the keys of ${owner} have filled their memory. Repeat the write with the same key when older ones have expired. To make room, lower \`idempotencyMs\` of the streams with many keys, or give the server's process a larger heap`
     throw new ControllerError('resource-exhausted', codedMessage('memory-full', text))

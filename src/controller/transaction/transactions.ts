@@ -54,6 +54,7 @@ import {
 } from './record.ts'
 import { isStepCommitted, outcomeOfStep } from './step-outcome.ts'
 import { prepareKeyOf, TransactionBarrier } from './barrier.ts'
+import { KeyedAppends } from './keyed-appends.ts'
 import { Leases } from './leases.ts'
 import { type OutcomeParts, Outcomes } from './outcomes.ts'
 import { isKeyOfIssuer } from './stream-tokens.ts'
@@ -77,6 +78,7 @@ export type DecisionOutcome = 'done' | 'unknown' | { readonly refused: Transacti
 
 interface Dependencies extends OutcomeParts {
   readonly random: Random
+  readonly isCluster?: boolean | undefined
   readonly era?: (() => number) | undefined
   readonly queue: KeyedQueue
   readonly memory: Pick<ScopeMemory, 'add'>
@@ -90,6 +92,7 @@ export class Transactions {
   readonly unfinished: UnfinishedTransactions
   readonly outcomes: Outcomes
   readonly barrier: TransactionBarrier
+  readonly keyedAppends: KeyedAppends
   readonly #parts: Dependencies
   readonly #limits: TransactionLimits
   readonly #numbers: TransactionNumbers
@@ -106,6 +109,7 @@ export class Transactions {
     this.outcomes = new Outcomes(dependencies, limits, this.unfinished)
     const { unfinished, outcomes } = this
     this.barrier = new TransactionBarrier({ ...dependencies, unfinished, outcomes, abort })
+    this.keyedAppends = new KeyedAppends({ ...dependencies, unfinished, outcomes })
   }
 
   /** The age at which a transaction is aborted, even if its lease is renewed. */

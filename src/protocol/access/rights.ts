@@ -57,6 +57,7 @@ const USES: Readonly<Record<KindWithToken, Use>> = {
   'read-table-entries': 'read',
   'read-table-entries-delta': 'read',
   'setup-append': 'write',
+  'keyed-append': 'write',
   'create-transient-segment': 'write-large',
   'update-segment-attribute': 'annotate',
   'update-table-entries': 'write',

@@ -350,6 +350,8 @@ export interface CreateTxnResponse {
   readonly keyState?: KeyState | '' | undefined
   /** Of the first key and each of `moreKeys`. A transaction has the unused ones. Without this, it has only the first. */
   readonly keyStates?: readonly KeyState[] | undefined
+  /** Whether later writes with a key may send `keyed-append` to the active segments. */
+  readonly takesKeyedAppends?: boolean | undefined
   /** For a request with `decidedBy`. Missing from Pravega's server. */
   readonly output?: OutputIdentity | undefined
 }

@@ -805,6 +805,27 @@ export const COMMANDS = {
       ['removals', 'int32'],
     ],
   },
+
+  // Millrace's own: events with their idempotency keys. See docs/formats/metadata.md.
+  'keyed-append': {
+    id: 118,
+    fields: [
+      ['requestId', 'id64'],
+      ['segment', 'string'],
+      ['delegationToken', 'string'],
+      /** Each idempotency key in UTF-8, with its digest as the value. */
+      ['entries', 'entries'],
+      ['eventCount', 'int32'],
+      ['data', 'bytes'],
+    ],
+  },
+  'keyed-appended': {
+    id: 119,
+    fields: [
+      ['requestId', 'id64'],
+      ['success', 'boolean'],
+    ],
+  },
 } as const
 
 export type CommandKind = keyof typeof COMMANDS

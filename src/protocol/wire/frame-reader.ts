@@ -36,6 +36,7 @@ const BULK: readonly CommandKind[] = [
   'table-entries-delta-read',
   'storage-chunks-listed',
   'copy-segment',
+  'keyed-append',
 ]
 
 /** The longest payload that is accepted for a command. */

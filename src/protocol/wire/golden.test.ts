@@ -63,6 +63,8 @@ test('wire codec: the vectors cover all commands except ours, and those that occ
       'records-read',
       'end-append',
       'change-table',
+      'keyed-append',
+      'keyed-appended',
     ],
   )
 })

@@ -169,7 +169,8 @@ test('authorizer: each request needs a token for what it does with the stream', 
       return reply === undefined
     })
     const reader = /^(get|read)-/.test(kind) ? ['reader'] : []
-    const produces = /^(get-|setup-append|create-transient|update-table|remove-table|change-table)/.test(kind)
+    const produces =
+      /^(get-|setup-append|keyed-append|create-transient|update-table|remove-table|change-table)/.test(kind)
     const lesser = [...(produces ? ['producer'] : []), ...(kind.startsWith('get-') ? ['observer'] : [])]
     const writes = ['create-segment', 'create-table-segment', 'copy-segment'].includes(kind) ? [] : ['writer']
     deepStrictEqual(admitted, [...reader, ...writes, ...lesser], kind)

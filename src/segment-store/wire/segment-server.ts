@@ -3,6 +3,7 @@ import type { AdmissionControl } from '../../admission/control.ts'
 import type { Address, Connection, Host } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import type { Validator } from '../../protocol/admin/schemas.ts'
+import type { TakeKeys } from '../../protocol/segment/keyed-append.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { Authorizer } from './authorizer.ts'
 import { lazyLeaders, type Leaders } from './leaders.ts'
@@ -65,6 +66,8 @@ export interface SegmentServerOptions {
    * seals the segment of a stream instead, if a restore has lost events of it.
    */
   readonly prepareSegment?: SharedByWriters['prepareSegment']
+  /** Without it, each `keyed-append` is declined. */
+  readonly takeKeys?: TakeKeys
   readonly groupWriters?: GroupWriters
   readonly checkGroupAppend?: CheckGroupAppend
   /** Without it, an append to a stream that validates closes its connection. */
@@ -84,6 +87,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
     refusedWriters: new RefusedWriters(),
     paused: new PausedConnections(store.host.clock),
     prepareSegment: options.prepareSegment ?? (async () => undefined),
+    takeKeys: options.takeKeys ?? (async () => false),
     writableEras: new WeakMap(),
     groupWriters: options.groupWriters,
     validator: options.validator ?? {

@@ -36,6 +36,7 @@ import type { ClientConnection } from './client-connection.ts'
 import { readOnlyReply } from './copies.ts'
 import { commitToTopic } from './leaders.ts'
 import { chargeEntries, quotaReply } from './quotas.ts'
+import { answerKeyedAppend, type KeyedAppendParts } from './keyed-appends.ts'
 import { Outbox } from './outbox.ts'
 import { type PausedConnections, KEEP_ALIVE_MS } from './paused-connections.ts'
 import { Reads } from './reads.ts'
@@ -70,7 +71,7 @@ const UNREAD_MS_MAX = 60_000
 const RUST_VERSION = 15
 
 /** What the connections of a server share. */
-export interface ConnectionGroup extends SharedByWriters {
+export interface ConnectionGroup extends SharedByWriters, KeyedAppendParts {
   readonly store: SegmentStore
   readonly admission: AdmissionControl
   readonly paused: PausedConnections
@@ -518,6 +519,8 @@ export class ServerConnection implements ClientConnection {
         return this.reply(message)
       case 'setup-append':
         return this.#appends.setUp(message, { visitor: this.#authorizer?.visitorOf(message) })
+      case 'keyed-append':
+        return void answerKeyedAppend(this, this.#group, message)
       case 'end-append':
         return this.#appends.end(message.writerId)
       case 'read-segment':

@@ -94,6 +94,7 @@ export async function serveStore(
   plane: () => {
     readonly forLocal: ControllerService
     readonly control: Pick<Controller, 'prepareSegment'>
+    readonly own: Pick<Controller, 'takeKeys'> | undefined
     readonly loadBroker: () => Promise<{ readonly leaders: Leaders }>
   },
 ): Promise<ServedStore> {
@@ -124,6 +125,7 @@ export async function serveStore(
     checkGroupAppend: (append, isJava) => readers.checkGroupAppend(append, isJava),
     loadLeaders: async () => (await plane().loadBroker()).leaders,
     prepareSegment: (segment, write) => plane().control.prepareSegment(segment, write),
+    takeKeys: async (...asked) => (await plane().own?.takeKeys(...asked)) ?? false,
     onBroken,
   })
   shutdown.add('parts', () => segmentServer.close())

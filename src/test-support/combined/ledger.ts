@@ -132,10 +132,10 @@ class Payments {
   /** A forced promotion may have lost the keys of the ids below this, until they are repeated. */
   #doubtful = 0
 
-  /** The recent ids, and a new one. */
+  /** The recent ids, and two new ones. */
   next(nowMs: number): number[] {
-    this.#sentMs.push(nowMs)
-    return [...this.#sentMs.keys()].slice(-4)
+    this.#sentMs.push(nowMs, nowMs)
+    return [...this.#sentMs.keys()].slice(-8)
   }
 
   declareOutage(): void {

@@ -32,7 +32,7 @@ export const SHORT_HISTORY: Pick<ServerOptions, 'history'> = { history: { kept: 
 
 export type CrashingOptions = Pick<
   ServerOptions,
-  'mergeCopyBytesMax' | 'history' | 'archive' | 'log' | 'onEvent'
+  'mergeCopyBytesMax' | 'history' | 'archive' | 'log' | 'onEvent' | 'transactions'
 > & { readonly kafka?: KafkaOptions }
 
 export class CrashingServer {

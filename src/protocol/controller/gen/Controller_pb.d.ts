@@ -1468,6 +1468,13 @@ export declare type CreateTxnResponse = Message<"io.pravega.controller.stream.ap
    * @generated from field: repeated string keyStates = 1003;
    */
   keyStates: string[];
+
+  /**
+   * Ours: later writes with a key may send keyed-append to the active segments.
+   *
+   * @generated from field: bool takesKeyedAppends = 1004;
+   */
+  takesKeyedAppends: boolean;
 };
 
 /**

@@ -27,7 +27,10 @@ export async function useKeysAndState(run: Run): Promise<void> {
     await run.retry(() => stream.create({ retention: null }))
     const before = await read()
     const ids = ledger.payments.next(world.nowMs)
-    for (const id of ids) await run.retry(() => stream.write(id, { idempotencyKey: `pay-${id}` }))
+    const pay = (id: number): Promise<void> =>
+      run.retry(() => stream.write(id, { idempotencyKey: `pay-${id}` }))
+    // Writes that start together share a transaction, or a request.
+    await Promise.all(ids.map(pay))
     ledger.payments.check(ids, { before, after: await read(), nowMs: world.nowMs })
   }
   if (run.has('shared states')) {

@@ -1,0 +1,161 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import { z } from 'zod'
+import { failsWith } from '../../test-support/harness/client.ts'
+import { range, readAll } from '../../test-support/harness/values.ts'
+import { connect, type CrashingOptions, CrashingServer } from '../../test-support/product/crashing-server.ts'
+import { closeAndCheckLeaks } from '../../test-support/product/leak-check.ts'
+import { sized } from '../../test-support/size.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { contextOf, type Store } from '../store.ts'
+import type { Stream } from '../stream.ts'
+
+interface Setting {
+  readonly world: World
+  readonly server: CrashingServer
+  readonly store: Store
+  /** It has the event 0. */
+  readonly payments: Stream<number>
+  readonly pay: (n: number, idempotencyKey?: string) => Promise<void>
+  /** Those that the client has asked for since that event. */
+  readonly transactions: () => number
+}
+
+async function afterFirstWrite(
+  t: TestContext,
+  { seed = 1, ...options }: CrashingOptions & { readonly seed?: number },
+  play: (setting: Setting) => Promise<void>,
+): Promise<void> {
+  await simulate(seed, async (world) => {
+    const server = new CrashingServer(world, {}, options)
+    await server.start()
+    const store = connect(world.node('client').host)
+    const payments = store.stream<number>('shop/payments', { key: String })
+    const pay = (n: number, idempotencyKey = `k${n}`): Promise<void> => payments.write(n, { idempotencyKey })
+    await pay(0)
+    await world.sleep(100)
+    const { mock } = t.mock.method(contextOf(store).controller, 'createTransaction')
+    await play({ world, server, store, payments, pay, transactions: () => mock.callCount() })
+    await closeAndCheckLeaks(world, [store])
+    await server.stopAndCheckLeaks()
+  })
+}
+
+async function sorted(stream: Stream<number>): Promise<number[]> {
+  return (await readAll(stream)).toSorted((a, b) => a - b)
+}
+
+test('keyed append: later writes need no transaction, and their keys hold through a crash and a scale', (t) =>
+  afterFirstWrite(t, {}, async ({ server, payments, pay, transactions }) => {
+    await pay(1)
+    await Promise.all(range(2, 300).map((n) => pay(n)))
+    strictEqual(transactions(), 0)
+    for (const change of [() => server.crash(), () => payments.scale(3)]) {
+      await change()
+      await Promise.all([pay(1), pay(299)])
+      await rejects(pay(7, 'k1'), failsWith('conflict'))
+    }
+    // This one learns of the new segments.
+    await pay(300)
+    const before = transactions()
+    await Promise.all(range(301, 330).map((n) => pay(n)))
+    strictEqual(transactions(), before)
+    deepStrictEqual(await sorted(payments), range(0, 330))
+  }))
+
+test('keyed append: a used key among new ones changes only its own answer', (t) =>
+  afterFirstWrite(t, {}, async ({ payments, pay }) => {
+    await pay(1)
+    await Promise.all([pay(2), pay(1), rejects(pay(3, 'k0'), failsWith('conflict')), pay(4)])
+    deepStrictEqual(await sorted(payments), [0, 1, 2, 4])
+  }))
+
+test('keyed append: a crash at any moment keeps the event with its key, or neither', async (t) => {
+  for (let seed = 1; seed <= sized(25, 300); seed++)
+    await afterFirstWrite(t, { seed }, async ({ world, server, payments, pay }) => {
+      const paying = pay(1)
+      await world.sleep(world.random.ratio())
+      await server.crash()
+      await paying
+      await pay(1)
+      deepStrictEqual(await sorted(payments), [0, 1])
+    })
+})
+
+test('keyed append: it does not overtake a transaction with its key, at any stage', async (t) => {
+  for (let seed = 1; seed <= sized(25, 300); seed++)
+    await afterFirstWrite(t, { seed }, async ({ world, payments, pay }) => {
+      const other = connect(world.node('other').host)
+      await other.stream('shop/payments').info()
+      const first = other.stream<number>('shop/payments', { key: String }).write(1, { idempotencyKey: 'k1' })
+      await world.sleep(20 * world.random.ratio())
+      await Promise.all([first, pay(1)])
+      deepStrictEqual(await sorted(payments), [0, 1])
+      await other.close()
+    })
+})
+
+test('keyed append: the keys of an earlier stream hold in the one that continues it', (t) =>
+  afterFirstWrite(t, {}, async ({ world, store, pay }) => {
+    await pay(1)
+    const next = store.stream<number>('shop/next', { key: String })
+    await next.create()
+    await store.alias('shop/all').point('shop/payments', { ifTarget: null })
+    await store.alias('shop/all').switch('shop/next')
+    await next.write(2, { idempotencyKey: 'k2' })
+    await world.sleep(100)
+    await next.write(1, { idempotencyKey: 'k1' })
+    deepStrictEqual(await sorted(next), [2])
+  }))
+
+test('keyed append: a schema, a seal and a rate limit apply to it', (t) =>
+  afterFirstWrite(t, {}, async ({ world, store, payments, pay }) => {
+    await store.scope('shop').update({ quota: { writeBytesPerSecond: 10_000 } })
+    await world.sleep(2000)
+    const startMs = world.nowMs
+    const texts = store.stream<string>('shop/payments')
+    for (const key of 'abcd') await texts.write('x'.repeat(10_000), { idempotencyKey: key })
+    ok(world.nowMs - startMs > 1500, `It took ${world.nowMs - startMs} ms`)
+    await store.scope('shop').update({ quota: null })
+    await store.stream('shop/payments', { schema: z.number(), register: true }).write(2)
+    await payments.update({ validate: 'full' })
+    await rejects(texts.write('x', { idempotencyKey: 'e' }), failsWith('invalid-value'))
+    await payments.seal()
+    await rejects(pay(1), failsWith('stream-sealed'))
+  }))
+
+test('keyed append: its keys count towards their budget, and expire while writes go on', (t) =>
+  afterFirstWrite(t, { transactions: { keysBytesMax: 400_000 } }, async (setting) => {
+    const { world, payments, pay, transactions } = setting
+    await payments.update({ idempotencyMs: 1000 })
+    let next = 1
+    const payHundred = (): Promise<unknown> => Promise.all(range(0, 100).map(() => pay(next++)))
+    for (let round = 0; round < 40; round++) {
+      await payHundred()
+      await world.sleep(300)
+    }
+    strictEqual(transactions(), 0)
+    await payments.update({ idempotencyMs: 3_600_000 })
+    await rejects(async () => {
+      for (let round = 0; round < 30; round++) await payHundred()
+    }, failsWith('memory-full'))
+  }))
+
+test('keyed append: an abort after it was sent gives unknown-outcome, and one before that stores nothing', (t) =>
+  afterFirstWrite(t, {}, async ({ world, payments, pay }) => {
+    const [early, late] = [new AbortController(), new AbortController()]
+    const calls = [early, late].map(({ signal }, n) =>
+      payments.write(n + 1, { idempotencyKey: `${n}`, signal }),
+    )
+    const ended = Promise.all([
+      rejects(calls[0]!, /early/),
+      rejects(calls[1]!, failsWith('unknown-outcome')),
+      pay(3),
+    ])
+    early.abort(new Error('early'))
+    await world.sleep(0.05)
+    late.abort()
+    await ended
+    deepStrictEqual(await sorted(payments), [0, 2, 3])
+  }))
