@@ -5,6 +5,7 @@ import { failsWith } from '../../test-support/harness/client.ts'
 import { range, readAll } from '../../test-support/harness/values.ts'
 import { connect, type CrashingOptions, CrashingServer } from '../../test-support/product/crashing-server.ts'
 import { closeAndCheckLeaks } from '../../test-support/product/leak-check.ts'
+import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { sized } from '../../test-support/size.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
@@ -75,8 +76,9 @@ test('keyed append: a crash at any moment keeps the event with its key, or neith
   for (let seed = 1; seed <= sized(25, 300); seed++)
     await afterFirstWrite(t, { seed }, async ({ world, server, payments, pay }) => {
       const paying = pay(1)
-      await world.sleep(world.random.ratio())
-      await server.crash()
+      while (server.store.inFlightBytes === 0) await world.sleep(0.01)
+      await world.sleep(world.random.exponential(0.1))
+      await server.crashNow()
       await paying
       await pay(1)
       deepStrictEqual(await sorted(payments), [0, 1])
@@ -159,3 +161,24 @@ test('keyed append: an abort after it was sent gives unknown-outcome, and one be
     await ended
     deepStrictEqual(await sorted(payments), [0, 2, 3])
   }))
+
+test('keyed append: a mirror gets its keys', async () => {
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, ['eu', 'us'], {})
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    await us.store.site('eu').add({ uri: eu.uri })
+    const pay = (store: Store, n: number): Promise<void> =>
+      store.stream<number>('shop/payments').write(n, { idempotencyKey: `k${n}` })
+    await pay(eu.store, 0)
+    await us.store.mirror('shop/payments').create({ from: 'eu' })
+    await world.sleep(5000)
+    await pay(eu.store, 1)
+    await world.sleep(5000)
+    eu.kill()
+    await us.store.mirror('shop/payments').promote({ force: true })
+    await pay(us.store, 1)
+    deepStrictEqual(await sorted(us.store.stream<number>('shop/payments')), [0, 1])
+    await eu.start()
+    await sites.close()
+  })
+})
