@@ -24,6 +24,7 @@ import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { HeldRange, TopicCall, TopicCalls, TopicLeaders } from '../protocol/kafka/topics.ts'
 import { parseScopedName, type StreamName, userStreamOf } from '../protocol/names.ts'
 import type { TakeKeys } from '../protocol/segment/keyed-append.ts'
+import { checkedKeys } from './requests.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScalingProblem } from '../protocol/admin/scaling-problems.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
@@ -419,7 +420,8 @@ export function createController(options: ControllerOptions): Controller {
       await tasks.track(prepare().then(work))
     },
     takeKeys: async (name, keys, store) =>
-      !tasks.signal.aborted && tasks.track(transactions.keyedAppends.takeKeys(prepare(), name, keys, store)),
+      !tasks.signal.aborted &&
+      tasks.track(transactions.keyedAppends.takeKeys(prepare(), name, checkedKeys(keys), store)),
     finishExpiry: async () => (options.isRescue ? undefined : expirer.finishOverdue()),
     interrupt,
     async close() {

@@ -5,7 +5,6 @@
 import type { Idempotency } from '../../protocol/controller/messages.ts'
 import { parseScopedName, type StreamName } from '../../protocol/names.ts'
 import type { StoreWithKeys } from '../../protocol/segment/keyed-append.ts'
-import { checkedKeys } from '../requests.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { incarnationOf, type StreamIncarnation } from './numbers.ts'
@@ -72,7 +71,7 @@ export class KeyedAppends {
 
   async #find(scoped: string, asked: readonly Idempotency[]): Promise<Found | undefined> {
     const { streams, findScope } = this.#parts
-    const keys = checkedKeys(asked).map(({ key, digest }) => ({ key: storedKeyOf(key, undefined), digest }))
+    const keys = asked.map(({ key, digest }) => ({ key: storedKeyOf(key, undefined), digest }))
     const { scope, name: stream } = parseScopedName(scoped)
     const open = await findScope(scope)
     if (open === undefined) return undefined

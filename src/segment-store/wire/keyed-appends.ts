@@ -50,7 +50,7 @@ export async function answerKeyedAppend(
     const success = await takeKeys(stream, keys, (taken) => store(connection, validator, events, taken))
     connection.reply({ kind: 'keyed-appended', requestId, success })
   } catch (error) {
-    // The log has failed, so the outcome is unknown.
+    // A key is invalid. Or the log has failed, so the outcome is unknown.
     connection.fail(error as Error)
   } finally {
     connection.charge(-bytes)
