@@ -1,11 +1,14 @@
-/** The least work that a feature could take, done by Node and SQLite. */
+/** The least work that a feature could take, done by Node, SQLite and DuckDB. */
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { CALLERS, type Row, type Setting } from './row.ts'
+import { runPython } from '../../../interop/recipes/dataframes.ts'
+import { CALLERS, csvOf, type Row, type Setting } from './row.ts'
 
 export const PARSE = 'JSON.parse'
 export const SQLITE_PUT = 'SQLite, 100 rows a commit'
 export const SQLITE_GET = 'SQLite, one row by its key'
+export const DUCKDB = "DuckDB's CSV reader"
 
 function newDatabase({ directory, name }: Setting): DatabaseSync {
   const database = new DatabaseSync(join(directory, `${name.replace('/', '-')}.db`))
@@ -53,6 +56,17 @@ export const FLOORS: readonly Row[] = [
         for (const { id } of setting.films) JSON.parse(select.get(`${id}`)!['value'] as string)
         database.close()
       }
+    },
+  },
+  {
+    name: DUCKDB,
+    prepare({ directory, films }) {
+      writeFileSync(join(directory, 'films.csv'), csvOf(films))
+      const program = `import time
+start = time.process_time()
+duckdb.sql("CREATE TABLE films AS FROM read_csv('films.csv')")
+print(time.process_time() - start)`
+      return async () => Number(await runPython(program, directory))
     },
   },
 ]

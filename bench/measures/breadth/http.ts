@@ -1,11 +1,23 @@
 /** The rows for HTTP. */
 import { strictEqual } from 'node:assert/strict'
 import { PARSE } from './floors.ts'
-import { filledStream, HEADERS, newStream, type Row } from './row.ts'
+import {
+  CALLERS,
+  filledStream,
+  HEADERS,
+  inCallers,
+  newStream,
+  type Row,
+  type Setting,
+  type Work,
+} from './row.ts'
 
 const LINES_PER_POST = 1000
 const JOBS_PER_CALL = 100
 const LINE_FEED = 10
+const EMPTY = 'an empty route'
+/** A request for each event takes long. */
+const SINGLE_SHARE = 0.2
 
 interface Batch {
   readonly receipt: string
@@ -63,7 +75,26 @@ function consuming(kind: 'groups' | 'queues', take: (url: string) => Promise<num
   }
 }
 
+function posting(url: string, { films }: Setting): Work {
+  return inCallers(films, CALLERS, (film) => call('POST', url, film))
+}
+
+export const EMPTY_ROUTE: Row = {
+  name: EMPTY,
+  share: SINGLE_SHARE,
+  prepare: (setting) => posting(`${setting.emptyRoute}/events`, setting),
+}
+
 export const HTTP_ROWS: readonly Row[] = [
+  {
+    name: 'POST of one event',
+    against: EMPTY,
+    share: SINGLE_SHARE,
+    async prepare(setting) {
+      await newStream(setting)
+      return posting(`${setting.api}/streams/${setting.name}/events?key=/title`, setting)
+    },
+  },
   {
     name: 'POST of lines with ?key=',
     against: PARSE,

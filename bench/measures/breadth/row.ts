@@ -21,6 +21,12 @@ export interface Setting {
   readonly directory: string
   /** The root of the server's HTTP API. */
   readonly api: string
+  readonly uri: string
+  /** The path of the built `millrace` command. */
+  readonly command: string
+  readonly gateway: { readonly nfsPort: number; readonly webhdfsPort: number }
+  /** A fastify server that answers every POST, and does nothing else. */
+  readonly emptyRoute: string
 }
 
 export interface Row {
@@ -33,6 +39,7 @@ export interface Row {
   prepare(setting: Setting): Promise<Work> | Work
 }
 
+/** It returns a number only if it measures its own CPU time, in seconds. */
 export type Work = () => unknown
 
 export const CALLERS = 100
@@ -64,6 +71,23 @@ export function filmsOf(dataSet: string, count: number, bytes: number): Film[] {
       plot: textOf(bytes - BYTES_WITHOUT_PLOT),
     }
   })
+}
+
+export function csvOf(films: readonly Film[]): string {
+  const quoted = (text: string): string => `"${text.replaceAll('"', '""')}"`
+  const rows = films.map(({ id, title, year, cast, rating, poster, plot }) =>
+    [
+      id,
+      quoted(title),
+      year,
+      quoted(cast.join(', ')),
+      rating,
+      poster.width,
+      poster.height,
+      quoted(plot),
+    ].join(),
+  )
+  return `id,title,year,cast,rating,width,height,plot\n${rows.join('\n')}\n`
 }
 
 export function keyOf({ id }: Film): string {
