@@ -31,8 +31,8 @@ import { checkTag, otherHistory } from '../metadata/cuts.ts'
 const REPLIES_MAX = 2
 /** The memory of an idle reader, with its parked read at the store. */
 const READER_BYTES = 4096
-/** A larger reply is not copied just to complete the event that the previous one began. */
-const JOIN_BYTES_MAX = 64 * 1024
+/** A larger reply is not copied just to complete the event that the previous one began. That event is then a batch of its own, which would cost an HTTP reader two requests. */
+const JOIN_BYTES_MAX = 128 * 1024
 /** Shared, because a front end can close thousands of readers at once, and creating an error costs more than closing one. */
 const STOPPED = new DOMException('The reader was closed', 'AbortError')
 

@@ -72,6 +72,8 @@ export class PolledReader {
   readonly #nonce: string
   /** Fetched and not acknowledged. The first `#outstanding` of them have been delivered. */
   #events: Events = []
+  /** One for each of those events. */
+  #sizes: readonly number[] = []
   #outstanding = 0
   #missed: Batch['missed']
   #chargedBytes = 0
@@ -141,7 +143,7 @@ export class PolledReader {
       }
       if (this.#outstanding === 0) return { bytes: 0, ended: false, missed: this.#missed }
       return {
-        bytes: bytesOf(this.#events.slice(0, this.#outstanding)),
+        bytes: sumOf(this.#sizes.slice(0, this.#outstanding)),
         receipt: this.#receipt,
         ended: false,
         missed: this.#missed,
@@ -176,6 +178,7 @@ export class PolledReader {
       if (number === this.#acknowledged) {
         for (let index = 0; index < this.#outstanding; index++) this.#events[index]!.ack()
         this.#events = this.#events.slice(this.#outstanding)
+        this.#sizes = this.#sizes.slice(this.#outstanding)
         if (this.#events.length === 0) this.#keep([])
         this.#outstanding = 0
         this.#missed = undefined
@@ -250,7 +253,8 @@ export class PolledReader {
   }
 
   #keep(events: Events): void {
-    const bytes = bytesOf(events) + events.length * EVENT_BYTES
+    this.#sizes = events.map(bytesOf)
+    const bytes = sumOf(this.#sizes) + events.length * EVENT_BYTES
     const more = bytes - this.#chargedBytes
     this.#events = events
     this.#chargedBytes = bytes
@@ -267,13 +271,14 @@ export function nodeOfReceipt(receipt: string): number {
   return Number(receipt.split('.')[2])
 }
 
-function bytesOf(events: Events): number {
-  let bytes = 0
-  for (const { value, raw } of events) {
-    bytes += (value?.length ?? 0) + (raw.key?.length ?? 0)
-    for (const header of raw.headers) bytes += HEADER_BYTES + header.name.length + (header.value?.length ?? 0)
-  }
+function bytesOf({ value, raw }: RawEvent): number {
+  let bytes = (value?.length ?? 0) + (raw.key?.length ?? 0)
+  for (const header of raw.headers) bytes += HEADER_BYTES + header.name.length + (header.value?.length ?? 0)
   return bytes
+}
+
+function sumOf(sizes: readonly number[]): number {
+  return sizes.reduce((sum, bytes) => sum + bytes, 0)
 }
 
 export function staleReceipt(): HttpError {

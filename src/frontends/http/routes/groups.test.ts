@@ -49,6 +49,17 @@ async function serveGroup(
   }
 }
 
+test('groups over HTTP: an event between two reads is no batch of its own', async (t) => {
+  const { poll, ack } = await serveGroup(t, Array(1000).fill('x'.repeat(1000)))
+  const sizes = []
+  for (let count = 0; count < 1000; count += sizes.at(-1)!) {
+    const batch = await poll({ limit: 500 })
+    sizes.push(batch.events.length)
+    await ack(batch)
+  }
+  ok(!sizes.slice(0, -1).includes(1), sizes.join())
+})
+
 test('groups over HTTP: create, describe, release and delete', async (t) => {
   const { call, orders } = await serveGroup(t, [1, 2, 3])
   const path = '/api/groups/shop/audit'
