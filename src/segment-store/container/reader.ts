@@ -546,7 +546,7 @@ export class ContainerReader {
     return blocks
   }
 
-  /** Copies a range, which need not be durable yet. Undefined unless all of it is retained and cached. */
+  /** A range, which need not be durable yet. It may be a view of the cache, so use it at once. Undefined unless all of it is retained and cached. */
   peek(segment: Segment, from: number, to: number): Buffer | undefined {
     if (segment.deleted || from < segment.startOffset || to > segment.length) return undefined
     const slices: Buffer[] = []
@@ -560,7 +560,7 @@ export class ContainerReader {
         block.buffer.subarray(start, start + Math.min(to - offset, at.length, block.end - at.offset)),
       )
     }
-    return Buffer.concat(slices)
+    return slices.length === 1 ? slices[0] : Buffer.concat(slices)
   }
 
   async #readBlock(extent: Extent, offset: number): Promise<Block> {
