@@ -1,7 +1,7 @@
 /** Finds the routing key in an event that is a line of text or a JSON document. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
-import { byteOrderMarkBytes, withoutByteOrderMark } from '../../base/parsing/text.ts'
+import { parsePointer, textAt, whyNoTextAt } from '../../base/parsing/json-pointer.ts'
+import { afterByteOrderMark, byteOrderMarkBytes } from '../../base/parsing/text.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showCount } from '../show.ts'
 
@@ -46,7 +46,7 @@ export function fieldSelector(field: number): KeySelector {
   return {
     select(event) {
       const range = findField(event, field)
-      return range === undefined ? undefined : textOf(event.subarray(range.start, range.end))
+      return range === undefined ? undefined : bufferOf(event).toString('utf8', range.start, range.end)
     },
     explain: (event) => `has ${showCount(countFields(event), 'field')}, so there is no field ${field}`,
   }
@@ -55,13 +55,15 @@ export function fieldSelector(field: number): KeySelector {
 /** The reference tokens of a JSON pointer (RFC 6901). */
 export function pointerSelector(tokens: readonly string[]): KeySelector {
   return {
-    select(event) {
-      const found = valueAt(event, tokens)
-      return 'problem' in found ? undefined : found.text
-    },
+    select: (event) => textAt(jsonIn(event), tokens),
     explain(event) {
-      const found = valueAt(event, tokens)
-      return 'problem' in found ? found.problem : 'has a key'
+      const json = jsonIn(event)
+      try {
+        JSON.parse(json.toString())
+      } catch (error) {
+        return `is not JSON: ${(error as Error).message}`
+      }
+      return whyNoTextAt(json, tokens)
     },
   }
 }
@@ -88,12 +90,12 @@ function isBlank(byte: number | undefined): boolean {
   return byte === 32 || (byte !== undefined && byte >= 9 && byte <= 13)
 }
 
-function valueAt(event: Uint8Array, tokens: readonly string[]): ReturnType<typeof textAt> {
-  return textAt(withoutByteOrderMark(textOf(event)), tokens)
+function jsonIn(event: Uint8Array): Buffer {
+  return afterByteOrderMark(bufferOf(event))
 }
 
-function textOf(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString()
+function bufferOf(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }
 
 function parseField(text: string): number {

@@ -1,6 +1,5 @@
 /** Turns the input lines of `millrace write` into records. */
 import { textAt } from '../../base/parsing/json-pointer.ts'
-import { valueAt } from '../../base/parsing/json-scan.ts'
 import type { NewRecord } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import { SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
@@ -83,10 +82,7 @@ function keyAndTimeOf(
   number: number,
   { keyColumn, timeColumn }: CsvOptions,
 ): Pick<NewRecord, 'key' | 'timestamp'> {
-  const fieldOf = (column: string): string => {
-    const found = textAt(valueAt(row, [column])?.toString() ?? 'null', [])
-    return 'problem' in found ? '' : found.text
-  }
+  const fieldOf = (column: string): string => textAt(row, [column]) ?? ''
   const key = keyColumn === undefined ? null : fieldOf(keyColumn)
   if (key === '')
     throw new CommandError(

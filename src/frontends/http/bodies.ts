@@ -57,7 +57,7 @@ export async function readBody(request: FastifyRequest): Promise<Buffer> {
   }
 }
 
-/** Undefined for an empty body. Rejects like `readBody` and `parseJson`. */
+/** Undefined for an empty body. Rejects like `readBody` and `checkJson`, and if the JSON has too many values. */
 export async function readJson(request: FastifyRequest, parse: Parse = JSON.parse): Promise<unknown> {
   const body = await readBody(request)
   if (body.length === 0) return undefined
@@ -153,14 +153,7 @@ function receive(request: FastifyRequest): Promise<Buffer> {
   })
 }
 
-/** Throws an `HttpError` that begins with `subject`, also if the JSON has too many values. */
-export function parseJson<T = unknown>(bytes: Buffer, subject: string, parse: Parse<T> = JSON.parse): T {
-  const text = textOf(bytes, subject)
-  if (text.length > SHORT_JSON_BYTES) countValues(text, subject)
-  return parseText(text, subject, parse)
-}
-
-/** For JSON that is stored as it is, which may have any number of values. Throws like `parseJson`. */
+/** For JSON that is stored as it is, which may have any number of values. Throws an `HttpError` that begins with `subject`. */
 export function checkJson(bytes: Buffer, subject: string): void {
   const text = textOf(bytes, subject)
   const { invalidAt } = scanJson(text)

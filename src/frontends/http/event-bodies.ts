@@ -1,9 +1,9 @@
 /** Events in the bodies of requests and responses. */
 import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
-import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
+import { parsePointer, textAt, whyNoTextAt } from '../../base/parsing/json-pointer.ts'
 import { JsonWriter } from '../../base/parsing/json-writer.ts'
-import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
+import { afterByteOrderMark, byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
 import {
   type EventRecord,
   isPlain,
@@ -26,7 +26,7 @@ import {
 import { contextOf } from '../../client/store.ts'
 import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
 import { headersBytesOf, METADATA_BYTES_MAX, notBeforeOf } from '../../protocol/segment/envelope.ts'
-import { parseJson, readBody, checkJson } from './bodies.ts'
+import { readBody, checkJson } from './bodies.ts'
 import { VALUES_MAX } from './memory.ts'
 import {
   arrayOf,
@@ -75,6 +75,8 @@ export const WRITE_SCHEMA: {
     key: {
       type: 'string',
       pattern: '^(/.*)?$',
+      // Each part takes a frame of the stack.
+      maxLength: 2000,
       [EXPECTED]: 'a JSON pointer, such as /customer',
       description: 'A JSON pointer to the routing key in each event',
     },
@@ -205,15 +207,16 @@ function parserOf(
   const timestamp = time === undefined ? -1 : parseTime(time)
   const key = keyHeader === undefined ? null : headerText(keyHeader)
   const tokens = pointer === undefined ? undefined : parsePointer(pointer)
-  const keyIn = (json: string): ReturnType<typeof textAt> => textAt(json, tokens!)
   return (value, subject) => {
     // The caller refuses a larger value, which is not worth checking.
     const fits = value.length <= EVENT_BYTES_MAX
     if (fits && isJson && tokens === undefined) checkJson(value, subject)
     if (!fits || tokens === undefined) return { key, timestamp, headers, value }
-    const found = parseJson(value, subject, keyIn)
-    if ('problem' in found) throw new InvalidRecordError(found.problem)
-    return { key: found.text, timestamp, headers, value }
+    const json = afterByteOrderMark(value)
+    const found = isUtf8(json) ? textAt(json, tokens) : undefined
+    if (found !== undefined) return { key: found, timestamp, headers, value }
+    checkJson(value, subject)
+    throw new InvalidRecordError(whyNoTextAt(json, tokens))
   }
 }
 

@@ -1,7 +1,6 @@
 /** The parameters `match-*`, with which a read returns only some of the events that it scans. */
 import { isUtf8 } from 'node:buffer'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
-import { valueAt } from '../../base/parsing/json-scan.ts'
 import { afterByteOrderMark } from '../../base/parsing/text.ts'
 import type { EventRecord } from '../../client/records.ts'
 import type { Decoded } from './decoding.ts'
@@ -113,14 +112,7 @@ function fieldAt(pointer: string): (json: Uint8Array) => string | undefined {
     )
   if (tokens.length > POINTER_TOKENS_MAX)
     throw new HttpError(400, `'${pointer.slice(0, 40)}' must have at most ${POINTER_TOKENS_MAX} parts`)
-  return (value) => {
-    if (!isUtf8(value)) return undefined
-    const part = valueAt(afterByteOrderMark(value as Buffer), tokens)
-    // An object or an array can have too many values to build them all.
-    if (part === undefined || '{['.includes(part.toString('latin1', 0, 1))) return undefined
-    const found = textAt(part.toString(), [])
-    return 'text' in found ? found.text : undefined
-  }
+  return (value) => (isUtf8(value) ? textAt(afterByteOrderMark(value as Buffer), tokens) : undefined)
 }
 
 function splitPair(text: string): string[] {
