@@ -3,7 +3,7 @@ import { ok, strictEqual } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import type { OpenOptions, OpenStore } from 'millrace'
+import type { OpenOptions, OpenStore, Stream } from 'millrace'
 
 export interface Counts {
   /** The files that the process has loaded, including those of dependencies. */
@@ -52,6 +52,14 @@ async function open(directory: string, options?: OpenOptions): Promise<OpenStore
   return (await import('millrace')).open(directory, options)
 }
 
+/** A stream's first key takes a transaction, whose clean-up follows 50 ms later. */
+async function withUsedKey(directory: string): Promise<Stream> {
+  const stream = (await open(directory)).stream('shop/orders')
+  await stream.write(EVENT, { idempotencyKey: 'first' })
+  await setTimeout(500)
+  return stream
+}
+
 /** Makes the call for 100 keys at once. */
 function hundred(call: (key: string) => Promise<unknown>): Promise<unknown> {
   return Promise.all(Array.from({ length: 100 }, (_, nth) => call(`key ${nth}`)))
@@ -76,15 +84,18 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       return () => stream.write(EVENT)
     },
   },
+  'idempotent write': {
+    runs: { warmUp: 50, counted: 200 },
+    async prepare(directory) {
+      const stream = await withUsedKey(directory)
+      return (nth) => stream.write(EVENT, { idempotencyKey: `${nth}` })
+    },
+  },
   '100 idempotent writes': {
     runs: { warmUp: 5, counted: 10 },
     async prepare(directory) {
-      const stream = (await open(directory)).stream('shop/orders')
-      return async (nth) => {
-        await hundred((key) => stream.write(EVENT, { key, idempotencyKey: `${key} ${nth}` }))
-        // The controller stores the keys 50 ms later, which would otherwise overlap with the next run.
-        await setTimeout(200)
-      }
+      const stream = await withUsedKey(directory)
+      return (nth) => hundred((key) => stream.write(EVENT, { key, idempotencyKey: `${key} ${nth}` }))
     },
   },
   '100 writes with ifTail': {
@@ -177,6 +188,19 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         const [job] = await queue.receive()
         await job!.ack()
       }
+    },
+  },
+  'HTTP read': {
+    runs: { warmUp: 5, counted: 10 },
+    // Node's client allocates too.
+    unstable: ['allocatedBytes', 'timers'],
+    async prepare(directory) {
+      const { freePorts } = await import('../../interop/server.ts')
+      const [httpPort] = await freePorts(1)
+      const store = await open(directory, { listen: { httpPort } })
+      await store.stream('shop/orders', KEYED).writeAll(Array<typeof EVENT>(1000).fill(EVENT))
+      const url = `http://127.0.0.1:${httpPort}/api/streams/shop/orders/events`
+      return async () => (await fetch(url, { headers: { 'accept-encoding': 'identity' } })).arrayBuffer()
     },
   },
   fetch: {
