@@ -14,7 +14,7 @@ interface Passed {
 }
 
 /** Without `intervalMs`, each event is written when the output of the one before has been read. */
-async function pass(intervalMs: number | undefined, padding = ''): Promise<Passed> {
+async function pass(intervalMs: number | undefined, padding = '', callers = 1): Promise<Passed> {
   const passed = { longestMs: 0, totalMs: 0, steps: 0 }
   await simulate(1, async (world) => {
     const { host } = world.node('a')
@@ -36,11 +36,15 @@ async function pass(intervalMs: number | undefined, padding = ''): Promise<Passe
     await orders.write([0, ''])
     await readOne()
     const startMs = world.nowMs
-    const writes = []
-    for (let nth = 0; nth < EVENTS; nth++) {
-      writes.push(orders.write([world.nowMs, padding]))
-      await (intervalMs === undefined ? readOne() : sleep(host.clock, intervalMs))
+    const writes: Promise<void>[] = []
+    const call = async (): Promise<void> => {
+      for (let nth = 0; nth < EVENTS; nth++) {
+        if (callers > 1) await sleep(host.clock, world.random.integer(6))
+        writes.push(orders.write([world.nowMs, padding]))
+        await (intervalMs === undefined ? readOne() : sleep(host.clock, intervalMs))
+      }
     }
+    await Promise.all(Array.from({ length: callers }, call))
     passed.totalMs = world.nowMs - startMs
     await Promise.all(writes)
     if (intervalMs !== undefined) for (let nth = 0; nth < EVENTS; nth++) await readOne()
@@ -66,7 +70,9 @@ test('process: events that are rare or large do not wait for others', async () =
   }
 })
 
-test('process: a caller that waits for each output is hardly slowed', async () => {
-  const { totalMs } = await pass(undefined)
-  ok(totalMs < 30 * EVENTS, `It took ${totalMs} ms`)
+test('process: callers that wait for each output are hardly slowed', async () => {
+  for (const callers of [1, 4]) {
+    const { totalMs } = await pass(undefined, '', callers)
+    ok(totalMs < 30 * EVENTS, `${callers} took ${totalMs} ms`)
+  }
 })

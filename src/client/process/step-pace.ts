@@ -13,12 +13,14 @@ const BURST = 20
 const ENOUGH_BYTES = 64 * 1024
 /** A segment's reader holds only a few replies, and fetches more when they are taken. */
 const GATHER_MS = 10
+/** A wait is idle if no event arrives in this last part of it. */
+const IDLE_SHARE = 0.75
 const FREE_STEPS_MAX = 1024
 
 export class StepPace {
   readonly #clock: Clock
   #dueMs = -Infinity
-  /** The events may be waiting for the last step's outputs. So each wait that has gathered nothing doubles the steps before the next. */
+  /** The events may be waiting for the last step's outputs. So each idle wait doubles the steps before the next. */
   #free = { left: 0, next: 1 }
 
   constructor(clock: Clock) {
@@ -35,6 +37,7 @@ export class StepPace {
     this.#dueMs = Math.max(dueMs, nowMs - BURST * INTERVAL_MS) + INTERVAL_MS
     if (dueMs <= nowMs) return
     let bytes = first
+    let earlyBytes = first
     for (
       let leftMs = dueMs - nowMs;
       leftMs > 0 && bytes < ENOUGH_BYTES;
@@ -42,9 +45,10 @@ export class StepPace {
     ) {
       await sleep(clock, Math.min(Math.ceil(leftMs), GATHER_MS), signal)
       bytes = gather()
+      if (leftMs > IDLE_SHARE * (dueMs - nowMs)) earlyBytes = bytes
     }
     if (bytes >= ENOUGH_BYTES) this.#dueMs = dueMs
-    const left = bytes > first ? 0 : this.#free.next
+    const left = bytes > earlyBytes || bytes >= ENOUGH_BYTES ? 0 : this.#free.next
     this.#free = { left, next: Math.min(2 * left || 1, FREE_STEPS_MAX) }
   }
 }
