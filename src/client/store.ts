@@ -490,9 +490,9 @@ class StoreHandle implements Store {
   async #finishWork(): Promise<void> {
     const { clock } = this.#parts.host
     const startMs = clock.monotonicMs()
-    const { writeQueue, queueWorkers } = this.#context
+    const { writeQueue, updates, queueWorkers } = this.#context
     const isPending = (): boolean =>
-      this.stats().pendingBytes > 0 || !writeQueue.isEmpty || queueWorkers.isBusy
+      this.stats().pendingBytes > 0 || !writeQueue.isEmpty || updates.busy > 0 || queueWorkers.isBusy
     while (isPending() && clock.monotonicMs() - startMs < CLOSE_MS_MAX) await sleep(clock, CLOSE_STEP_MS)
   }
 }

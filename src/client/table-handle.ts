@@ -82,7 +82,6 @@ export interface Table<V = Json> {
   /**
    * Stores any number of entries, each as {@link Table.put} does, and resolves once all are durable. If a key is repeated, its
    * last value stays. This is not atomic: after a failure some entries may be stored, and repeating the call is safe.
-   * Wait for it before you write the same keys again.
    *
    * @param entries Pairs of a key and a value, such as a `Map`. All are checked before the first is stored.
    * @throws The same codes as {@link Table.put}, except `conflict`.
@@ -168,6 +167,8 @@ const NO_VERSION = -2
 /** No UTF-8 text contains this byte. */
 const ABOVE_ALL = Buffer.of(0xff)
 
+type Attempt<R> = (key: Buffer, sending: Sending) => Promise<R | 'conflict'>
+
 export class TableHandle<V> implements Table<V> {
   readonly name: string
   readonly #context: StoreContext
@@ -220,15 +221,21 @@ export class TableHandle<V> implements Table<V> {
       keyOf(pair[0])
       encoded.set(pair[0], this.#encode(this.#form.check(pair[1])))
     }
-    await abortableWrite(this.name, options.signal, async (all) => {
+    const put = async ([key, value]: [string, Buffer]): Promise<void> => {
+      const sending = { signal: options.signal, mayBeStored: false }
+      await this.#repeat(key, options, () => this.#overwrite(keyOf(key), value, sending))
+    }
+    const putAll = (all: Sending): Promise<void> => {
       options.signal?.throwIfAborted()
       all.mayBeStored = true
-      await inParallel(
-        [...encoded],
-        PUTS_AT_ONCE,
-        async ([key, value]) => void (await this.#set(key, value, options)),
-      )
-    })
+      return inParallel([...encoded], PUTS_AT_ONCE, put)
+    }
+    // Not all entries of a large call start at once, so later writes must wait for it.
+    await abortableWrite(this.name, options.signal, async (all) =>
+      encoded.size > PUTS_AT_ONCE
+        ? this.#context.updates.run(this.#segment.name, () => putAll(all))
+        : this.#afterPutAll(() => putAll(all)),
+    ).catch(this.#rethrow)
   }
 
   async delete(key: string, options: Wait & { ifVersion?: string | undefined } = {}): Promise<boolean> {
@@ -323,11 +330,7 @@ export class TableHandle<V> implements Table<V> {
     { ifVersion, signal }: Wait & { ifVersion?: string | null | undefined },
   ): Promise<Long | 'deleted' | 'absent'> {
     return this.#untilWritten(key, { signal }, async (bytes, wait) => {
-      if (ifVersion === undefined) {
-        const condition = await this.#present(bytes, wait)
-        if (condition === 'absent' && value === undefined) return condition
-        return this.#segment.write({ key: bytes, value, condition, isUnconditional: true }, wait)
-      }
+      if (ifVersion === undefined) return this.#overwrite(bytes, value, wait)
       const outcome = await this.#segment.write(
         { key: bytes, value, condition: conditionOf(ifVersion) },
         wait,
@@ -338,6 +341,16 @@ export class TableHandle<V> implements Table<V> {
         stream: this.name,
       })
     })
+  }
+
+  async #overwrite(
+    key: Buffer,
+    value: Buffer | undefined,
+    sending: Sending,
+  ): Promise<Long | 'deleted' | 'absent' | 'conflict'> {
+    const condition = await this.#present(key, sending)
+    if (condition === 'absent' && value === undefined) return condition
+    return this.#segment.write({ key, value, condition, isUnconditional: true }, sending)
   }
 
   /**
@@ -355,27 +368,31 @@ export class TableHandle<V> implements Table<V> {
     }
   }
 
-  /** Repeats an attempt after each conflict. This store's writes to one key take turns, so they keep their order. */
-  #untilWritten<R>(
-    key: string,
-    { signal }: Wait,
-    attempt: (key: Buffer, sending: Sending) => Promise<R | 'conflict'>,
-  ): Promise<R> {
+  #untilWritten<R>(key: string, { signal }: Wait, attempt: Attempt<R>): Promise<R> {
     const bytes = keyOf(key)
-    const { host, updates, closing } = this.#context
-    const write = (sending: Sending): Promise<R> =>
-      updates.run(`${this.#segment.name}/${key}`, async () => {
-        const backoff = new Backoff(host, AFTER_CONFLICT)
-        for (;;) {
-          signal?.throwIfAborted()
-          const result = await attempt(bytes, sending)
-          if (result !== 'conflict') return result
-          await backoff.wait(closing, signal)
-        }
-      })
     return abortableWrite(this.name, signal, (sending) =>
-      write(sending).finally(() => this.#wakeWatchers()),
+      this.#afterPutAll(() => this.#repeat(key, sending, () => attempt(bytes, sending))),
     ).catch(this.#rethrow)
+  }
+
+  #afterPutAll<R>(write: () => Promise<R>): Promise<R> {
+    const { updates } = this.#context
+    return updates.has(this.#segment.name) ? updates.runShared(this.#segment.name, write) : write()
+  }
+
+  /** Repeats an attempt after each conflict. This store's writes to one key take turns, so they keep their order. */
+  #repeat<R>(key: string, { signal }: Wait, attempt: () => Promise<R | 'conflict'>): Promise<R> {
+    const { host, updates, closing } = this.#context
+    const write = async (): Promise<R> => {
+      const backoff = new Backoff(host, AFTER_CONFLICT)
+      for (;;) {
+        signal?.throwIfAborted()
+        const result = await attempt()
+        if (result !== 'conflict') return result
+        await backoff.wait(closing, signal)
+      }
+    }
+    return updates.run(`${this.#segment.name}/${key}`, write).finally(() => this.#wakeWatchers())
   }
 
   #wakeWatchers(): void {

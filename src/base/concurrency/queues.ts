@@ -22,6 +22,11 @@ export class KeyedQueue {
     return this.#tails.size
   }
 
+  /** Whether the key has running or queued work. */
+  has(key: string): boolean {
+    return this.#tails.has(key)
+  }
+
   /** Runs `work` exclusively. Rejects with the abort reason if the caller cancels before any of its work starts. */
   run<T>(key: string, work: () => Promise<T>): Promise<T> {
     const before = this.#tails.get(key) ?? Promise.resolve()

@@ -120,3 +120,21 @@ test('putAll: a bad entry or an earlier abort stores nothing', async () => {
   await rejects(stock.putAll([good], { signal: AbortSignal.abort(new Error('too late')) }), /too late/)
   strictEqual(await stock.get('tea'), undefined)
 })
+
+test('putAll: later writes keep their order, and close() waits for all', async () => {
+  await using store = await testStore()
+  const stock = store.table<number>('shop/stock')
+  const many = (value: number): [string, number][] =>
+    Array.from({ length: 2003 }, (_, nth) => [String(nth), value])
+  await Promise.all([
+    stock.putAll(many(1)),
+    stock.put('2002', 2),
+    stock.putAll([['2001', 3]]),
+    stock.delete('2000'),
+  ])
+  deepStrictEqual(
+    (await stock.getAll(['2002', '2001', '2000', '0'])).map((entry) => entry?.value),
+    [2, 3, undefined, 1],
+  )
+  await Promise.all([stock.putAll(many(4)), store.close()])
+})
