@@ -80,8 +80,7 @@ const TRIES_MAX = 6
 
 type EndCall = 'commitTransaction' | 'abortTransaction'
 
-export interface Begun
-  extends Pick<CreateTxnResponse, 'keyState' | 'keyStates' | 'takesKeyedAppends' | 'output'> {
+export interface Begun extends Omit<CreateTxnResponse, 'txnId' | 'activeSegments' | 'delegationToken'> {
   /** The name by which it was begun, which can be an alias or a set. */
   readonly requested: string
   readonly calls: TransactionCalls
@@ -102,7 +101,7 @@ export async function beginTransaction(
     scaleGracePeriod: 0n,
     ...terms,
   }
-  const { txnId, activeSegments, keyState, keyStates, takesKeyedAppends, output } = await metadata
+  const { txnId, activeSegments, ...rest } = await metadata
     .unlessSealed(() => controller.createTransaction(request, { signal }), { signal })
     .catch((error: unknown) => {
       const isLimit = error instanceof ControllerError && error.code === 'failed-precondition'
@@ -113,13 +112,10 @@ export async function beginTransaction(
   // The transaction stays with its stream, wherever an alias points later.
   const own = segments.length === 0 ? metadata : metadata.ofSegment(segments[0]!.name)
   return {
+    ...rest,
     requested: metadata.stream,
     calls: new TransactionCalls({ ...parts, metadata: own }, uuid, segments[0]?.expireAfterMs),
     segments,
-    keyState,
-    keyStates,
-    takesKeyedAppends,
-    output,
   }
 }
 

@@ -21,7 +21,7 @@ import type { EncodedEvent } from '../write/event-pusher.ts'
 import { SINGLE_ORDER } from '../write/routing.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { type Begun, beginTransaction } from './calls.ts'
-import { appendWithKeys, type KeyedWrite } from './keyed-append.ts'
+import { appendWithKeys, type KeyedWrite, mayHaveExpired } from './keyed-append.ts'
 import { TransactionHandle, type TransactionParts } from './transaction.ts'
 import { keyIn } from '../events/event-metadata.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
@@ -36,7 +36,10 @@ const LEASE_MS = STREAM_TOKEN_TRANSACTIONS.leaseMs
 /** A larger write gains nothing from sharing, and would delay the others. */
 const SHARED_BYTES_MAX = 1024 * 1024
 
-/** Resolves when the events are readable, whichever call stored them. Rejects `conflict` and `unsupported`. */
+/** A write that is `unused` or `committing` needs another attempt. For `expired`, see `mayHaveExpired`. */
+type Outcome = KeyState | 'expired'
+
+/** Resolves when the events are readable, whichever call stored them. Rejects `conflict`, `unknown-outcome` and `unsupported`. */
 export async function writeOnce<T>(
   parts: TransactionParts<T>,
   events: readonly EncodedEvent[],
@@ -48,7 +51,7 @@ export async function writeOnce<T>(
   const { stream } = parts.calls.metadata
   checkKey(key)
   const write = { events, idempotency: { key, digest: digestOf(events) }, sending }
-  const send = (writes: readonly KeyedWrite[], wait: Wait): Promise<KeyState[]> =>
+  const send = (writes: readonly KeyedWrite[], wait: Wait): Promise<Outcome[]> =>
     firstAttempt(parts, writes, wait)
   // A handle without keys routes its events in another way.
   const name = `${parts.form.keyOf === null ? 'write without keys' : 'write'} ${stream}`
@@ -64,6 +67,10 @@ export async function writeOnce<T>(
     }
   }
   if (outcome === 'committed') return
+  if (outcome === 'expired') {
+    const problem = `The events may or may not have been stored in ${stream}: the connection was lost for longer than the stream keeps the idempotency key '${key}'. Look for them in the stream before you write them again`
+    throw new MillraceError('unknown-outcome', problem, { stream })
+  }
   const problem = `Nothing was written: the idempotency key '${key}' was already used for other events of ${stream}, or with another delayMs or notBefore. If this call repeats that write, it is stored already. Use a new key for new events`
   throw new MillraceError('conflict', problem, { stream })
 }
@@ -77,14 +84,14 @@ async function firstAttempt<T>(
   parts: TransactionParts<T>,
   writes: readonly KeyedWrite[],
   wait: Wait,
-): Promise<KeyState[]> {
+): Promise<Outcome[]> {
   const byKey = new Map<string, KeyedWrite>()
   for (const write of writes) byKey.getOrInsert(write.idempotency.key, write)
   const distinct = [...byKey.values()]
   const keylessHash = parts.form.keyOf === null ? keylessHashOf(distinct[0]!) : SINGLE_ORDER
   const target = { stream: parts.calls.metadata.stream, keylessHash }
   const appended = await appendWithKeys(parts.context, target, distinct, wait)
-  const settled = new Map<KeyedWrite, KeyState>(appended.map((write) => [write, 'committed']))
+  const settled = new Map<KeyedWrite, Outcome>(appended.map((write) => [write, 'committed']))
   const rest = distinct.filter((write) => !settled.has(write))
   try {
     const outcomes = rest.length === 0 ? [] : await attempt(parts, rest, wait)
@@ -115,7 +122,7 @@ async function attempt<T>(
   parts: TransactionParts<T>,
   writes: readonly KeyedWrite[],
   wait: Wait,
-): Promise<KeyState[]> {
+): Promise<Outcome[]> {
   const [idempotency, ...moreKeys] = writes.map((write) => write.idempotency)
   const {
     keyState,
@@ -135,12 +142,17 @@ async function attempt<T>(
   noteTarget(parts, begun)
   const taken = writes.filter((_, nth) => states[nth] === 'unused')
   await using transaction = transactionOf(parts, begun, taken[0]!)
+  const nowMs = parts.context.host.clock.monotonicMs()
+  const expired = taken.filter((write) => mayHaveExpired(write, begun.keysKeptMs ?? 0, nowMs))
+  // The transaction has all their keys, so it cannot commit without one of its writes.
+  if (expired.length > 0)
+    return states.map((state, nth) => (expired.includes(writes[nth]!) ? 'expired' : state))
   await transaction.writeAll(
     taken.flatMap(({ events }) => events),
     wait,
   )
   // A write that rejects with its signal's reason is never stored.
-  for (const { sending } of taken) sending.signal?.throwIfAborted()
+  if (taken.some(({ sending }) => sending.signal?.aborted)) return states
   for (const { sending } of taken) sending.mayBeStored = true
   await transaction.commit(wait)
   return states.map((state) => (state === 'unused' ? 'committed' : state))

@@ -9,8 +9,10 @@ import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { sized } from '../../test-support/size.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { MillraceError } from '../errors.ts'
 import { contextOf, type Store } from '../store.ts'
 import type { Stream } from '../stream.ts'
+import { StoreConnection } from '../wire/store-connection.ts'
 
 interface Setting {
   readonly world: World
@@ -182,3 +184,68 @@ test('keyed append: a mirror gets its keys', async () => {
     await sites.close()
   })
 })
+
+test('keyed append: a lost reply is not repeated once its key may have expired', async (t) => {
+  for (const [downMs, outcome] of [
+    [30_000, 'written'],
+    [120_000, 'unknown-outcome'],
+  ] as const)
+    await afterFirstWrite(t, {}, async ({ world, server, payments, pay }) => {
+      await payments.update({ idempotencyMs: 60_000 })
+      const paying = pay(1).then(
+        () => 'written',
+        (error: MillraceError) => error.code,
+      )
+      while (server.store.inFlightBytes === 0) await world.sleep(0.01)
+      while (server.store.inFlightBytes > 0) await world.sleep(0.001)
+      world.node('server').crash()
+      await world.sleep(downMs)
+      await server.start()
+      strictEqual(await paying, outcome)
+      deepStrictEqual(await sorted(payments), [0, 1])
+    })
+})
+
+test('keyed append: the expired keys of many small tables do not fill the budget', (t) =>
+  afterFirstWrite(t, { transactions: { keysBytesMax: 400_000 } }, async ({ world, store }) => {
+    const streams = range(0, 20).map((n) => store.stream<number>(`shop/s${n}`))
+    for (const stream of streams) await stream.create({ idempotencyMs: 1000 })
+    for (const round of range(0, 15)) {
+      const write = (stream: Stream<number>): Promise<void>[] =>
+        range(0, 10).map((n) => stream.write(n, { idempotencyKey: `${round}-${n}` }))
+      await Promise.all(streams.flatMap(write))
+      await world.sleep(1100)
+    }
+    strictEqual((await readAll(streams[0]!)).length, 150)
+  }))
+
+test('keyed append: none is sent to a stream that would decline each', async (t) => {
+  for (const hasQuota of [true, false])
+    await afterFirstWrite(t, {}, async ({ world, store }) => {
+      const refunds = store.stream('shop/refunds', { schema: z.number(), register: true })
+      await refunds.write(0)
+      if (hasQuota) await store.scope('shop').update({ quota: { writeBytesPerSecond: 1e9 } })
+      else await refunds.update({ validate: 'full' })
+      await world.sleep(2000)
+      await refunds.write(1, { idempotencyKey: 'k1' })
+      const { mock } = t.mock.method(StoreConnection.prototype, 'request')
+      await refunds.write(2, { idempotencyKey: 'k2' })
+      ok(mock.calls.every((call) => call.arguments[0].kind !== 'keyed-append'))
+      mock.restore()
+    })
+})
+
+test('idempotencyKey: the reason of an abort does not fail the writes that share its transaction', (t) =>
+  afterFirstWrite(t, {}, async ({ world, store }) => {
+    const refunds = store.stream<number>('shop/refunds')
+    await refunds.create()
+    const stop = new AbortController()
+    const ended = Promise.all([
+      rejects(refunds.write(0, { idempotencyKey: 'k0', signal: stop.signal }), /another store/),
+      ...range(1, 4).map((n) => refunds.write(n, { idempotencyKey: `k${n}` })),
+    ])
+    await world.sleep(0.3)
+    stop.abort(new MillraceError('unavailable', 'of another store'))
+    await ended
+    deepStrictEqual(await sorted(refunds), [1, 2, 3])
+  }))

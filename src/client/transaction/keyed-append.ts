@@ -3,6 +3,7 @@
  * takes those for this stream, and has listed its segments. Whatever does not succeed here continues as a transaction.
  */
 import type { Idempotency } from '../../protocol/controller/messages.ts'
+import { BRIEF_KEY_MS, BRIEF_KEY_PREFIX } from '../brief-keys.ts'
 import type { Sending } from '../errors.ts'
 import type { Segment } from '../metadata/metadata.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -20,6 +21,8 @@ export interface KeyedWrite {
   readonly events: readonly EncodedEvent[]
   readonly idempotency: Idempotency
   readonly sending: Sending
+  /** When its append was sent, unless a reply has come. */
+  unansweredSinceMs?: number | undefined
 }
 
 export interface KeyedTarget {
@@ -54,6 +57,8 @@ async function append(
   all: readonly KeyedWrite[],
   { signal }: Wait,
 ): Promise<KeyedWrite[]> {
+  // The server gives a tenant its own connections, and declines its appends.
+  if (pool.connectionKeyOf(segment.name) !== '') return []
   const connection = await connectTo({ host, locations, pool }, segment.name, signal)
   // A write that rejects with its signal's reason is never stored.
   const writes = all.filter(({ sending }) => sending.signal?.aborted !== true)
@@ -66,13 +71,26 @@ async function append(
     value: Buffer.from(digest, 'hex'),
     version: -1,
   }))
-  for (const { sending } of writes) sending.mayBeStored = true
+  noteUnanswered(writes, host.clock.monotonicMs())
   const request = { segment: segment.name, delegationToken: '', entries, eventCount: events.length, data }
   const reply = await connection.request({ kind: 'keyed-append', ...request })
   if (reply.kind === 'keyed-appended' && reply.success) {
     meter.count(events.length, data.length)
     return writes
   }
-  for (const { sending } of writes) sending.mayBeStored = false
+  noteUnanswered(writes, undefined)
   return []
+}
+
+function noteUnanswered(writes: readonly KeyedWrite[], sinceMs: number | undefined): void {
+  for (const write of writes) {
+    write.unansweredSinceMs = sinceMs
+    write.sending.mayBeStored = sinceMs !== undefined
+  }
+}
+
+/** Whether an append may have stored the write so long ago that its key no longer tells. */
+export function mayHaveExpired(write: KeyedWrite, keysKeptMs: number, nowMs: number): boolean {
+  const keptMs = write.idempotency.key.startsWith(BRIEF_KEY_PREFIX) ? BRIEF_KEY_MS : keysKeptMs
+  return write.unansweredSinceMs !== undefined && nowMs - write.unansweredSinceMs >= keptMs
 }

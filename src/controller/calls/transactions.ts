@@ -102,8 +102,7 @@ export function transactionCalls(
         activeSegments,
         delegationToken: '',
         ...ofKeys,
-        ...(asked &&
-          !issuer && { takesKeyedAppends: transactions.keyedAppends.arePossible(open, stream, record) }),
+        ...(asked && !issuer && transactions.keyedAppends.termsOf(open, stream, record)),
         ...(decidedBy && { output: identityOf(record, clock.now()) }),
       }
     },

@@ -13,6 +13,7 @@ import type { FormatGate } from '../../protocol/store-format.ts'
 import { CLEANUP_RETRIES } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { pagesOf, sortedPagesOf, untilKnown } from '../records/records.ts'
+import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { Streams } from '../stream/streams.ts'
 import type { Time } from './finished.ts'
 import { KeyBudget, problemOfKeys } from './key-budget.ts'
@@ -46,7 +47,7 @@ const SWEEP_MS = 3_600_000
 const URGENT_SWEEP_MS = 60_000
 /** The fewest keys that a write checks for expiry. */
 const PAGE_KEYS = 101
-/** For keys that `addThrough` adds. */
+/** For keys that `addThrough` adds, while the budget has much room. */
 const EXPIRY_EVERY = 500
 const LISTED_KEYS = 1000
 /** A page's last retry may still be on its way when its time ends. */
@@ -103,6 +104,10 @@ export class IdempotencyKeys {
     return new Map(found.flat())
   }
 
+  keptMsOf(record: StreamRecord | undefined): number {
+    return record?.settings.idempotencyMs ?? this.#limits.keysKeptMs
+  }
+
   /** Throws `memory-full` if the budget has no room for this new key. */
   requireRoom(stream: StreamIncarnation, key: string): void {
     this.budget.requireRoom(tableOf(stream, this.#asStored({ key })))
@@ -153,8 +158,9 @@ export class IdempotencyKeys {
     void this.#sweepOften(false)
     const onDurable = (tableSize: number): void => {
       this.budget.count(table, tableSize)
+      const isDue = tableSize % EXPIRY_EVERY < keys.length || this.budget.isHigh(table)
       // If this fails, the next sweep reports the cause.
-      if (tableSize % EXPIRY_EVERY < keys.length) this.#sweepIfDue(table).catch(() => undefined)
+      if (isDue) this.#sweepIfDue(table).catch(() => undefined)
     }
     // Shared, so that concurrent writes share an fsync, while no expiry can remove the table.
     return this.#changes.runShared(
@@ -285,8 +291,7 @@ export class IdempotencyKeys {
   async #validityIn(table: string): Promise<(key: StoredKey) => boolean> {
     const { streams, time } = this.#parts
     const owner = parseTable(table)
-    const record = await streams.peek(owner, owner.stream)
-    const keptMs = record?.settings.idempotencyMs ?? this.#limits.keysKeptMs
+    const keptMs = this.keptMsOf(await streams.peek(owner, owner.stream))
     return (key) => time.ageOf(key.atMs) <= (isBrief(key) ? BRIEF_KEY_MS + IN_FLIGHT_MS : keptMs)
   }
 

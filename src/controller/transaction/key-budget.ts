@@ -13,6 +13,7 @@ const HASH_BYTES = 170
 const TEXT_BYTES = 340
 const TABLE_BYTES = 1500
 const HIGH_USE = 0.8
+const NEAR_HIGH_USE = 0.7
 /** The owner of the keys that are not those of stream tokens. */
 const USERS = ''
 
@@ -47,8 +48,17 @@ export class KeyBudget {
 
   /** Whether the table may get another key. */
   hasRoom(table: string): boolean {
+    return this.#usedFor(table) < 1
+  }
+
+  /** Whether expired keys of the table could soon bring about the problem `idempotency-keys-high`. */
+  isHigh(table: string): boolean {
+    return this.#usedFor(table) >= NEAR_HIGH_USE
+  }
+
+  #usedFor(table: string): number {
     const { scope, issuer } = this.#tables.get(table)?.owner ?? parseTable(table)
-    return this.#used(scope) < 1 && this.#used(scope, issuer) < 1
+    return Math.max(this.#used(scope), this.#used(scope, issuer))
   }
 
   /** Throws `memory-full` unless it has room. */

@@ -2,7 +2,7 @@
  * The controller's part in a `keyed-append`. It needs no lock on the keys: a transaction is known by its keys before its commit looks
  * them up, and until they are stored. So the append either sees that transaction and is declined, or precedes the lookup.
  */
-import type { Idempotency } from '../../protocol/controller/messages.ts'
+import type { CreateTxnResponse, Idempotency } from '../../protocol/controller/messages.ts'
 import { parseScopedName, type StreamName } from '../../protocol/names.ts'
 import type { StoreWithKeys } from '../../protocol/segment/keyed-append.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
@@ -32,14 +32,26 @@ export class KeyedAppends {
     this.#parts = dependencies
   }
 
-  /** One table must have all keys that count for the stream. Expiry, mirrors and topics each have further checks of a commit. */
-  arePossible(scope: ScopeTable, stream: string, record: StreamRecord): boolean {
+  termsOf(
+    scope: ScopeTable,
+    stream: string,
+    record: StreamRecord,
+  ): Pick<CreateTxnResponse, 'takesKeyedAppends' | 'keysKeptMs'> {
+    return {
+      takesKeyedAppends: this.#arePossible(scope, stream, record),
+      keysKeptMs: this.#parts.outcomes.keys.keptMsOf(record),
+    }
+  }
+
+  /** One table must have all keys that count for the stream. Expiry, mirrors, topics and full validation each have further checks. */
+  #arePossible(scope: ScopeTable, stream: string, record: StreamRecord): boolean {
     const { isCluster, format, outcomes } = this.#parts
     const { continues, expiry, mirror, settings } = record
     return (
       isCluster !== true &&
       format.allows('linkedFrames') &&
       settings.kind !== 'topic' &&
+      settings.validate !== 'full' &&
       (continues ?? expiry ?? mirror) === undefined &&
       outcomes.keys.areHashed(incarnationOf(scope, stream, record))
     )
@@ -77,7 +89,7 @@ export class KeyedAppends {
     if (open === undefined) return undefined
     await streams.leaveLostHistory(open, stream, { isEvents: true })
     const record = await streams.peek(open, stream)
-    if (record === undefined || !this.arePossible(open, stream, record)) return undefined
+    if (record === undefined || !this.#arePossible(open, stream, record)) return undefined
     return { name: { scope, stream }, incarnation: incarnationOf(open, stream, record), keys }
   }
 }

@@ -352,6 +352,8 @@ export interface CreateTxnResponse {
   readonly keyStates?: readonly KeyState[] | undefined
   /** Whether later writes with a key may send `keyed-append` to the active segments. */
   readonly takesKeyedAppends?: boolean | undefined
+  /** How long the stream keeps a key. It comes with `takesKeyedAppends`. */
+  readonly keysKeptMs?: number | undefined
   /** For a request with `decidedBy`. Missing from Pravega's server. */
   readonly output?: OutputIdentity | undefined
 }

@@ -1475,6 +1475,13 @@ export declare type CreateTxnResponse = Message<"io.pravega.controller.stream.ap
    * @generated from field: bool takesKeyedAppends = 1004;
    */
   takesKeyedAppends: boolean;
+
+  /**
+   * Ours: how long the stream keeps an idempotency key.
+   *
+   * @generated from field: double keysKeptMs = 1005;
+   */
+  keysKeptMs: number;
 };
 
 /**
