@@ -115,6 +115,14 @@ test('protobuf: a payload must fit its message', () => {
   assert.match(schema.check(Buffer.from(schema.encode(deep)))!.reason, /deeper than 100/)
 })
 
+test('protobuf: raw JSON and boxed values are encoded as JSON writes them', () => {
+  const schema = proto3('message A { string s = 1; int64 n = 2; }')
+  assert.deepEqual(
+    schema.encode({ s: Object('ab'), n: JSON.rawJSON('123') }),
+    schema.encode({ s: 'ab', n: 123 }),
+  )
+})
+
 test('protobuf: each incompatibility has a path and a reason', () => {
   const problems = (reader: ReturnType<typeof proto>, writer: ReturnType<typeof proto>) =>
     reader
