@@ -1,53 +1,17 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
-import { type TestContext, test } from 'node:test'
+import { test } from 'node:test'
 import { z } from 'zod'
 import { failsWith } from '../../test-support/harness/client.ts'
 import { range, readAll } from '../../test-support/harness/values.ts'
-import { connect, type CrashingOptions, CrashingServer } from '../../test-support/product/crashing-server.ts'
-import { closeAndCheckLeaks } from '../../test-support/product/leak-check.ts'
+import { connect } from '../../test-support/product/crashing-server.ts'
+import { afterFirstWrite, sorted } from '../../test-support/product/keyed-appends.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { sized } from '../../test-support/size.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import type { World } from '../../testing/sim/world.ts'
 import { MillraceError } from '../errors.ts'
-import { contextOf, type Store } from '../store.ts'
+import type { Store } from '../store.ts'
 import type { Stream } from '../stream.ts'
 import { StoreConnection } from '../wire/store-connection.ts'
-
-interface Setting {
-  readonly world: World
-  readonly server: CrashingServer
-  readonly store: Store
-  /** It has the event 0. */
-  readonly payments: Stream<number>
-  readonly pay: (n: number, idempotencyKey?: string) => Promise<void>
-  /** Those that the client has asked for since that event. */
-  readonly transactions: () => number
-}
-
-async function afterFirstWrite(
-  t: TestContext,
-  { seed = 1, ...options }: CrashingOptions & { readonly seed?: number },
-  play: (setting: Setting) => Promise<void>,
-): Promise<void> {
-  await simulate(seed, async (world) => {
-    const server = new CrashingServer(world, {}, options)
-    await server.start()
-    const store = connect(world.node('client').host)
-    const payments = store.stream<number>('shop/payments', { key: String })
-    const pay = (n: number, idempotencyKey = `k${n}`): Promise<void> => payments.write(n, { idempotencyKey })
-    await pay(0)
-    await world.sleep(100)
-    const { mock } = t.mock.method(contextOf(store).controller, 'createTransaction')
-    await play({ world, server, store, payments, pay, transactions: () => mock.callCount() })
-    await closeAndCheckLeaks(world, [store])
-    await server.stopAndCheckLeaks()
-  })
-}
-
-async function sorted(stream: Stream<number>): Promise<number[]> {
-  return (await readAll(stream)).toSorted((a, b) => a - b)
-}
 
 test('keyed append: later writes need no transaction, and their keys hold through a crash and a scale', (t) =>
   afterFirstWrite(t, {}, async ({ server, payments, pay, transactions }) => {
