@@ -2,7 +2,6 @@
  * Protobuf. A schema is the text of a `.proto` file, or its descriptor in base64. A decoded value is a message of
  * `@bufbuild/protobuf`. A value to encode is such a message, or a plain object in the form of ProtoJSON.
  */
-import { isBoxedPrimitive } from 'node:util/types'
 import { Buffer } from 'node:buffer'
 import {
   type DescFile,
@@ -71,7 +70,8 @@ function toProtoJson(given: unknown, key: string): JsonValue | undefined {
   if (typeof given === 'number' && Number.isFinite(given)) return given
   if (typeof given === 'number' || typeof given === 'bigint') return String(given)
   if (typeof given !== 'object') return undefined
-  if (isBoxedPrimitive(given) || JSON.isRawJSON(given)) return JSON.parse(JSON.stringify(given)) as JsonValue
+  const isBoxed = given instanceof String || given instanceof Number || given instanceof Boolean
+  if (isBoxed || JSON.isRawJSON(given)) return JSON.parse(JSON.stringify(given)) as JsonValue
   const value: unknown = 'toJSON' in given && typeof given.toJSON === 'function' ? given.toJSON(key) : given
   const lost = lossOf(given, value)
   if (lost !== undefined) throw new TypeError(`Protobuf cannot represent ${lost} in '${key}'`)
