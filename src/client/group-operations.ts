@@ -59,7 +59,8 @@ const loadProcess = lazyModule(() => import('./process/process.ts'))
 const loadWindows = lazyModule(() => import('./windows/windows.ts'))
 
 /** Options of `group.reader()`. */
-export interface GroupReadOptions extends Omit<ReadOptions, 'from' | 'segments' | 'last' | 'key'> {
+export interface GroupReadOptions
+  extends Omit<ReadOptions, 'from' | 'segments' | 'last' | 'key' | 'eventTime'> {
   /**
    * The reader's name within the group: up to 250 ASCII letters, digits, `.` and `-`. The default is a random UUID.
    *

@@ -6,7 +6,7 @@ import type { IndexQuery } from '../protocol/segment/segment-index.ts'
 import { StreamChanges } from './metadata/changes.ts'
 import type { Stream } from './stream.ts'
 import { checkPointer, renamedPointer, showCut, type StreamCut, withTags } from './metadata/cuts.ts'
-import type { Position } from './read/positions.ts'
+import { type Position, timeOf } from './read/positions.ts'
 import { seek, type SeekOptions } from './read/seek.ts'
 import { asMillraceError, invalidArgument } from './errors.ts'
 import { DelayLimit } from './write/delay-limit.ts'
@@ -160,6 +160,15 @@ export class StreamHandle<T> implements Stream<T> {
   /** For front ends. Not part of the public API. */
   checkPointer(pointer: EventPointer, wait: Wait): Promise<void> {
     return this.#call(() => checkPointer(this.#metadata, this.#context.segments, pointer, wait))
+  }
+
+  /** Whether the position is a time before the stream existed, which suggests that event time was meant. For front ends. Not part of the public API. */
+  async isBeforeCreation(position: Position | undefined, wait: Wait): Promise<boolean> {
+    const ms = position === undefined ? undefined : timeOf(position, this.#context.host.clock.now())
+    if (typeof ms !== 'number') return false
+    // The read has succeeded, and only its note would be missing.
+    const config = await this.#metadata.config(wait).catch(() => undefined)
+    return ms < (config?.createdAtMs ?? 0)
   }
 
   /** What `truncate` would delete, and where. For front ends. Not part of the public API. */

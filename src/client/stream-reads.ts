@@ -28,6 +28,7 @@ import {
 import { allWithTags, seek, withDeletedMembers } from './read/seek.ts'
 import { type Gap, isCertain, MissedEvents, notRetained } from './read/gaps.ts'
 import { StreamSource } from './read/stream-source.ts'
+import { eventPeriodOf } from './read/event-period.ts'
 
 const loadLast = lazyModule(() => import('./find/last.ts'))
 const loadSplitsSource = lazyModule(() => import('./parts/splits-source.ts'))
@@ -55,6 +56,7 @@ export function openReader<T>(handle: HandleParts<T>, options: Options): StreamR
     until: true,
     last: true,
     key: true,
+    eventTime: true,
     segments: true,
     onDecodeError: true,
     onDamage: true,
@@ -70,6 +72,7 @@ export function openReader<T>(handle: HandleParts<T>, options: Options): StreamR
   if (last !== undefined && (!Number.isSafeInteger(last) || last < 0))
     throw invalidArgument(`last must be an integer of 0 or more, not ${last}`)
   const key = wantedKey(form, options)
+  const period = eventPeriodOf(options)
   let source: StreamSource | undefined
   const tail = from === 'tail' && (options.until ?? last) === undefined ? tailNow(handle, options) : undefined
   const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
@@ -77,7 +80,7 @@ export function openReader<T>(handle: HandleParts<T>, options: Options): StreamR
     source = await openSource(handle, resolved, { signal, askedMs, meter })
     return source
   }
-  return new StreamEventReader({ context, form, options, key, open }, () => {
+  return new StreamEventReader({ context, form, options, key, period, open }, () => {
     const position = source?.position
     if (position !== undefined) return showCuts(position)
     if (from !== 'tail' && last === undefined) return from
@@ -237,7 +240,7 @@ function readParts<T>(
       { splits, skipCorrupt, onGap: reportGaps(context) },
     )
   }
-  return new StreamEventReader({ context, form, options, open }, () => {
+  return new StreamEventReader({ context, form, options, period: eventPeriodOf(options), open }, () => {
     throw invalidArgument('cut() is not available on a reader of `segments`')
   })
 }

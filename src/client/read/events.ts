@@ -20,6 +20,7 @@ import type { EventMetadata, EventOptions } from '../events/event-metadata.ts'
 import { EventWalker, type StoredEvents } from '../events/event-walker.ts'
 import type { WantedKey } from './key.ts'
 import type { StreamCut } from '../metadata/cuts.ts'
+import { type EventPeriod, isInPeriod, NO_EVENT_TIME } from './event-period.ts'
 
 /** An event, as delivered by a reader. `{ ...event }` copies all but `raw`, `ack` and a handler's `signal`. */
 export interface Event<T> {
@@ -130,6 +131,7 @@ export class EventCursor<T> {
   readonly #meter: Meter
   readonly #hasTombstones: boolean
   readonly #key: WantedKey | undefined
+  readonly #period: EventPeriod | undefined
   /** Where the unacknowledged events end that a group has delivered together, the last one first. */
   #unacked: number[] | undefined
 
@@ -138,9 +140,10 @@ export class EventCursor<T> {
     batch: EventBatch,
     meter: Meter,
     options: { readonly tombstones?: boolean | undefined },
-    key?: WantedKey,
+    wanted?: { readonly key: WantedKey | undefined; readonly period: EventPeriod | undefined },
   ) {
-    this.#key = key
+    this.#key = wanted?.key
+    this.#period = wanted?.period
     this.#meter = meter
     this.#form = form
     this.#batch = batch
@@ -182,16 +185,33 @@ export class EventCursor<T> {
     if (matches === false) return undefined
     const pointer = this.#pointers.show(offset, endOffset - offset)
     if (valueStart < 0) return this.#malformed(pointer)
+    // A tombstone has no value to take a time from.
+    const timeIn = walker.isTombstone ? undefined : this.#form.timeOf
+    if (
+      this.#period !== undefined &&
+      timeIn === undefined &&
+      !isInPeriod(this.#period, this.#storedMs(pointer))
+    )
+      return undefined
     if (walker.isTombstone) return this.#tombstone(pointer)
     let value: T
     try {
       value = decodeEvent(this.#form.values, this.data, walker)
+      if (this.#period !== undefined && timeIn !== undefined && !isInPeriod(this.#period, timeIn(value)))
+        return undefined
     } catch (error) {
       if (isUnusableSchema(error)) throw error
       throw decodeFailed(this.stream, pointer, error)
     }
     if (matches === undefined && this.keyOf(value) !== this.#key!.text) return undefined
     return this.#event(value, pointer)
+  }
+
+  #storedMs(pointer: string): number {
+    const { start, valueStart } = this.#walker
+    const ms = valueStart > start ? timestampOf(this.data, start) : -1
+    if (ms === -1) throw decodeFailed(this.stream, pointer, new Error(NO_EVENT_TIME))
+    return ms
   }
 
   #event(value: T, pointer: string): Event<T> {

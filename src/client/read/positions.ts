@@ -65,7 +65,11 @@ export function writtenPosition(position: Position, nowMs: number): StreamCut {
 }
 
 function msOf(position: Position, nowMs: number): number {
-  if (typeof position === 'string') return msOfDate(position)
+  if (typeof position === 'string') {
+    // `Date` turns February 30 into March 2.
+    const exists = dateOf(msOfDate(position.slice(0, 10))).getUTCDate() === Number(position.slice(8, 10))
+    return exists ? msOfDate(position) : Number.NaN
+  }
   if (typeof position !== 'object' || position === null) return Number.NaN
   if ('agoMs' in position)
     return typeof position.agoMs === 'number' && position.agoMs >= 0 ? nowMs - position.agoMs : Number.NaN

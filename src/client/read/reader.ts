@@ -16,6 +16,7 @@ import { Meter, type ReaderStats } from '../stats.ts'
 import type { Closeable, ClientContext } from '../context.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { WantedKey } from './key.ts'
+import type { EventPeriod } from './event-period.ts'
 
 /**
  * An async iterable of events, in order per key. A reader supports one loop, and closes when that loop ends. A second
@@ -103,6 +104,12 @@ export interface ReadOptions extends Wait {
    */
   readonly key?: string | Uint8Array | undefined
   /**
+   * Delivers only the events whose own time is from `start` on, and before `end`. That time is the result of the handle's `time`
+   * function, or else the stored one. An event without one is a `decode` error. Events arrive in any order of their times, so the
+   * reader scans all between `from` and `until`. The option cannot be combined with `last`.
+   */
+  readonly eventTime?: { readonly start?: Date | undefined; readonly end?: Date | undefined } | undefined
+  /**
    * Reads exactly these segments (by id) or byte ranges, without following their successors. Segments that share keys
    * are read oldest first. Ranges must not overlap, and the option cannot be combined with `from`, `until`, `last` or `key`.
    */
@@ -162,6 +169,7 @@ export interface EventReaderParts<T> {
   readonly form: EventForm<T>
   readonly options: Pick<ReadOptions, 'signal' | 'onDecodeError'> & Partial<TombstonesOption>
   readonly key?: WantedKey | undefined
+  readonly period?: EventPeriod | undefined
   /** Called when the application asks for the first event. `isByEvent` is false for `batches()`. */
   readonly open: (signal: AbortSignal, meter: Meter, isByEvent: boolean) => Promise<EventSource>
 }
@@ -365,7 +373,7 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
       await this.close()
       return false
     }
-    const { form, options, key } = this.#parts
+    const { form, options, key, period } = this.#parts
     const { prepareBatch } = form.values
     if (prepareBatch !== undefined) {
       await prepareBatch(batch, signal)
@@ -373,7 +381,7 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
       if (this.#isYieldDue) await source.confirm?.(signal)
     }
     if (batch.claim !== undefined && this.#isByEvent) batch.claim.delivered = this.#delivered
-    this.#cursor = new EventCursor(form, batch, this.#meter, options, key)
+    this.#cursor = new EventCursor(form, batch, this.#meter, options, { key, period })
     return true
   }
 

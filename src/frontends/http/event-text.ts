@@ -179,6 +179,10 @@ export class EventText {
     return this.position === before ? undefined : `id: ${this.position}\n\n`
   }
 
+  endsBeforeCreation(signal: AbortSignal): Promise<boolean> {
+    return this.#stream.isBeforeCreation(this.range.until, { signal })
+  }
+
   /** A shared read outlives its first follower. */
   chargeTo(sender: Sink | undefined): void {
     if (sender === this.#payer) return

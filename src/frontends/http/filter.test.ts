@@ -103,3 +103,21 @@ test('http filters: an event with very many JSON values is searched like any oth
     deepStrictEqual(numbers(await read(http, query)), expected, query)
   await refusal(http.call(`${EVENTS}?match-field=${'/0'.repeat(1001)}=1`), 400)
 })
+
+test('http filters: eventFrom and eventUntil select by event time, and from and until by arrival', async (t) => {
+  const http = await serveHttp(t)
+  for (const n of [25, 1, 15])
+    await http.store.stream('a/b').write({ n }, { time: new Date(Date.UTC(2026, 2, n)) })
+  deepStrictEqual(
+    numbers(await read(http, 'eventFrom=2026-03-01&eventUntil=2026-03-25T01:00:00+01:00')),
+    [1, 15],
+  )
+  const noteOf = async (query: string): Promise<string | null> =>
+    (await http.call(`${EVENTS}?${query}`)).headers.get('millrace-note')
+  ok((await noteOf('from=2026-03-01&until=2026-03-25'))?.includes('eventFrom'))
+  strictEqual(await noteOf('from=tail'), null)
+  for (const query of ['eventFrom=2026-02-30', 'from=2026-02-30T00:00:00Z', 'eventFrom=2026-03-01&last=1'])
+    await refusal(http.call(`${EVENTS}?${query}`), 400)
+  await http.store.stream('a/plain', { create: { metadata: false } }).write(1)
+  await refusal(http.call('/api/streams/a/plain/events?eventFrom=2026-03-01'), 422)
+})

@@ -1,10 +1,13 @@
-/** The parameters `match-*`, with which a read returns only some of the events that it scans. */
+/** The parameters `match-*`, `eventFrom` and `eventUntil`, with which a read returns only some of the events that it scans. */
 import { isUtf8 } from 'node:buffer'
+import { dateOf } from '../../base/date.ts'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
 import { afterByteOrderMark } from '../../base/parsing/text.ts'
+import { eventPeriodOf, isInPeriod, NO_EVENT_TIME } from '../../client/read/event-period.ts'
 import type { EventRecord } from '../../client/records.ts'
 import type { Decoded } from './decoding.ts'
 import { type Schema, TEXT } from './openapi.ts'
+import { msOfQuery } from './positions.ts'
 import { HttpError } from './problems.ts'
 
 /** `valueAt` recurses for each. */
@@ -15,6 +18,8 @@ export interface FilterQuery {
   readonly 'match-header'?: string
   readonly 'match-text'?: string
   readonly 'match-field'?: string
+  readonly eventFrom?: string
+  readonly eventUntil?: string
   readonly key?: string
   readonly keyless?: boolean
 }
@@ -32,6 +37,8 @@ export const FILTER_QUERY: Readonly<Record<string, Schema>> = {
     ...TEXT,
     description: 'Only events with a string, number or boolean at a JSON pointer, as `/POINTER=VALUE`',
   },
+  eventFrom: { ...TEXT, description: 'Only events with this event time or a later one' },
+  eventUntil: { ...TEXT, description: 'Only events with an earlier event time' },
 }
 
 export const PROGRESS: Readonly<Record<string, Schema>> = {
@@ -59,6 +66,7 @@ export function filterOf(query: FilterQuery): Filter | undefined {
     throw new HttpError(400, 'key and keyless need match-key. To read one key, pass match-key=KEY')
   const conditions = [
     key !== undefined && hasKey(key, keyOf),
+    (query.eventFrom ?? query.eventUntil) !== undefined && hasEventTime(query),
     header !== undefined && hasHeader(header),
     text !== undefined && hasText(text),
     field !== undefined && hasField(field),
@@ -73,6 +81,18 @@ function hasKey(text: string, keyOf: Filter['keyOf']): Condition {
   const bytes = Buffer.from(text)
   return ({ key, value, isMalformed }) =>
     isMalformed === true || (key?.equals(bytes) ?? (value !== null && keyOf?.(value) === text))
+}
+
+function hasEventTime({ eventFrom, eventUntil }: FilterQuery): Condition {
+  const [start, end] = [eventFrom, eventUntil].map((text) =>
+    text === undefined ? text : dateOf(msOfQuery(text)),
+  )
+  const period = eventPeriodOf({ eventTime: { start, end } })!
+  return ({ timestamp, isMalformed }) => {
+    if (isMalformed === true) return true
+    if (timestamp === -1) throw new HttpError(422, `Cannot read an event: ${NO_EVENT_TIME}`, 'decode')
+    return isInPeriod(period, timestamp)
+  }
 }
 
 function hasHeader(text: string): Condition {

@@ -1,5 +1,7 @@
 /** Positions in requests. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { dateOf } from '../../base/date.ts'
+import { readTime } from '../../base/parsing/time.ts'
 import { invalidArgument, streamReplaced } from '../../client/errors.ts'
 import { type Cuts, StreamMetadata } from '../../client/metadata/metadata.ts'
 import { parseStreamName } from '../../client/metadata/stream-name.ts'
@@ -13,10 +15,12 @@ import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { EXPECTED, type Schema } from './openapi.ts'
 import { HttpError } from './problems.ts'
 
+const BEGINS_WITH_DAY = /^\d{4}-\d\d-\d\d[^/]*$/
+
 export const POSITION: Schema = {
   type: 'string',
   description:
-    "'head', 'tail', a saved position, Pravega's stream cut, or a time such as 2026-12-17T12:00:00Z",
+    "'head', 'tail', a saved position, Pravega's stream cut, or a time of arrival such as 2026-12-17T12:00:00Z",
 }
 
 export const ON_MISSED: Schema = {
@@ -26,9 +30,18 @@ export const ON_MISSED: Schema = {
     'If events were deleted before they were read, `fail` (the default) answers 410, and `skip` continues after them',
 }
 
-/** A URL turns the unescaped plus signs of a time zone or of Pravega's stream cut into spaces. */
 export function positionOf(text: string): Position {
-  return text.replaceAll(' ', '+')
+  // A URL turns the unescaped plus signs of Pravega's stream cut into spaces.
+  return BEGINS_WITH_DAY.test(text) ? dateOf(msOfQuery(text)).toISOString() : text.replaceAll(' ', '+')
+}
+
+/** Answers 400 for what is no time. */
+export function msOfQuery(text: string): number {
+  // A URL turns the unescaped plus sign of an offset into a space.
+  const ms = readTime(text.replace(/(?<=:\d\d(?:\.\d{1,9})?) (?=\d)/, '+'))
+  if (!Number.isNaN(ms)) return ms
+  const advice = 'Use a day that exists, alone or with a time and a zone, such as 2026-12-17T12:00:00Z'
+  throw new HttpError(400, `'${text.slice(0, 40)}' is not a valid time. ${advice}`)
 }
 
 /**
@@ -68,7 +81,7 @@ export async function checkStart(
 }
 
 export function isFuture(position: Position, nowMs: number): boolean {
-  return typeof position === 'string' && /^\d{4}-/.test(position) && Date.parse(position) > nowMs
+  return typeof position === 'string' && readTime(position) > nowMs
 }
 
 /** For what counts in offsets, and so takes no saved position. */
@@ -79,13 +92,5 @@ export const END_OR_TIME: Schema = {
 }
 
 export function endOrTimeOf(text: string): 'head' | 'tail' | { readonly ms: number } {
-  if (text === 'head' || text === 'tail') return text
-  // A URL turns the unescaped plus sign of a time zone into a space.
-  const ms = Date.parse(text.replaceAll(' ', '+'))
-  if (Number.isNaN(ms))
-    throw new HttpError(
-      400,
-      `'${text.slice(0, 40)}' is not a valid time. Use one such as 2026-12-17T12:00:00Z`,
-    )
-  return { ms }
+  return text === 'head' || text === 'tail' ? text : { ms: msOfQuery(text) }
 }

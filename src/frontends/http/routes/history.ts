@@ -9,6 +9,7 @@ import type {
 } from '../../../protocol/admin/stream-history.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
+import { msOfQuery } from '../positions.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
 import { COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
@@ -86,8 +87,8 @@ export function historyRoutes(app: Router, { backend }: RouteContext): void {
       const { scope, stream } = request.params
       const signal = signalOf(reply)
       const nowMs = Math.floor(backend.host.clock.now()) + 1
-      const askedFromMs = query.from === undefined ? 0 : Date.parse(query.from)
-      const askedUntilMs = query.until === undefined ? Infinity : Date.parse(query.until)
+      const askedFromMs = query.from === undefined ? 0 : msOfQuery(query.from)
+      const askedUntilMs = query.until === undefined ? Infinity : msOfQuery(query.until)
       if (!(askedFromMs < askedUntilMs)) throw new HttpError(400, 'from must be a time before until')
       const untilMs = Math.min(askedUntilMs, nowMs)
       const span = await request.session.controller.getEpochSpan(

@@ -1,0 +1,30 @@
+/** Selects events by their own time. */
+import { invalidArgument } from '../errors.ts'
+import { checkOptions } from '../options.ts'
+import { checkedTime } from '../time/writer-time.ts'
+import type { ReadOptions } from './reader.ts'
+
+/** Leaving such an event out would make a total look whole. */
+export const NO_EVENT_TIME =
+  'it has no event time to select it by. Only topics and streams with metadata store one'
+
+export interface EventPeriod {
+  readonly startMs: number
+  /** Exclusive. */
+  readonly endMs: number
+}
+
+export function eventPeriodOf({ eventTime, last }: ReadOptions): EventPeriod | undefined {
+  if (eventTime === undefined) return undefined
+  checkOptions('eventTime', eventTime, { start: true, end: true })
+  if (last !== undefined) throw invalidArgument('read() cannot combine `eventTime` with `last`')
+  const { start, end } = eventTime
+  const startMs = start === undefined ? -Infinity : checkedTime(start, 'eventTime.start')
+  const endMs = end === undefined ? Infinity : checkedTime(end, 'eventTime.end')
+  if (endMs < startMs) throw invalidArgument('The period of event time ends before it starts')
+  return { startMs, endMs }
+}
+
+export function isInPeriod({ startMs, endMs }: EventPeriod, ms: number): boolean {
+  return startMs <= ms && ms < endMs
+}
