@@ -57,7 +57,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     await tab.see('7b 22 6e 22')
     await tab.audit('hex')
     await tab.click('Close')
-    await tab.click('Time', 'radio')
+    await tab.click('Arrival', 'radio')
     await tab.see(/^100 of /)
     await tab.fill({ 'Start time': '2999-01-01T00:00' })
     await tab.see('No matches')

@@ -110,7 +110,7 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
             options={{
               live: 'Live',
               head: 'Oldest',
-              time: 'Time',
+              time: hasOffsets ? 'Event time' : 'Arrival',
               position: 'Position',
               ...(count > 0 && { offset: 'Offset' }),
             }}
@@ -291,7 +291,7 @@ function columnsOf(
 ): Column<Item>[] {
   return [
     {
-      label: hasKeys ? 'Time' : 'Arrived',
+      label: hasKeys ? 'Event time' : 'Arrived',
       cell: ({ timeMs, arrivedMs }) => (
         <span className="muted nowrap">{timeOf(timeMs ?? arrivedMs) ?? '–'}</span>
       ),

@@ -14,6 +14,7 @@ interface ResetProps {
 
 export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
   const [mode, setMode] = useState('head')
+  const timeLabel = kafka ? 'Event time' : 'Arrival'
   const [time, setTime] = useState(() => new Date(Date.now() - 300_000).toISOString())
   const [position, setPosition] = useState('')
   const to = { time, position }[mode] ?? mode
@@ -62,12 +63,12 @@ export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
     >
       <Choice
         label="Reset to"
-        options={{ head: 'Start', time: 'Time', ...(!kafka && { position: 'Position' }), tail: 'End' }}
+        options={{ head: 'Start', time: timeLabel, ...(!kafka && { position: 'Position' }), tail: 'End' }}
         value={mode}
         onChange={setMode}
       />
       {mode === 'time' && (
-        <Field label="Time">
+        <Field label={timeLabel}>
           <TimeInput value={time} onChange={setTime} />
         </Field>
       )}

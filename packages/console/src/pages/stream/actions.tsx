@@ -307,7 +307,7 @@ function Truncate({ stream: { name, oldest }, onClose }: Props) {
     >
       <Choice
         label="What to delete"
-        options={{ time: 'Before a time', position: 'Before a position', all: 'All events' }}
+        options={{ time: 'Before a time of arrival', position: 'Before a position', all: 'All events' }}
         value={mode}
         onChange={setMode}
       />
@@ -323,7 +323,7 @@ function Truncate({ stream: { name, oldest }, onClose }: Props) {
       )}
       {mode === 'time' && (
         <Field
-          label="Delete the events before"
+          label="Delete the events that arrived before"
           hint={oldest && `The oldest event arrived at ${format.time(oldest)}.`}
         >
           <TimeInput value={time} onChange={setTime} />
