@@ -1,6 +1,6 @@
 /** Polls a small configuration file that operators edit while the server runs. */
 import { type Disk, DiskError, type Host, type Timer } from '../base/host.ts'
-import { textOfFile } from '../base/parsing/text.ts'
+import { textOfFile } from '../base/parsing/strict-decoder.ts'
 
 const POLL_MS = 1000
 /** An editor may write a file in several steps, so a change counts only once it has been stable for this long. */
@@ -35,8 +35,13 @@ export class WatchedFile {
     const { host, path } = this.#options
     this.#reported = await readSmall(host.disk, path)
     this.#seen = this.#reported
+    const text = this.#reported && this.#textOf(this.#reported)
     this.#pollIn(POLL_MS)
-    return this.#reported && textOfFile(this.#reported)
+    return text
+  }
+
+  #textOf(bytes: Buffer): string {
+    return textOfFile(bytes, { advice: `Save ${this.#options.path} as UTF-8` })
   }
 
   /** Starts polling, and reports an existing file as a change. */
@@ -72,7 +77,7 @@ export class WatchedFile {
       this.#seen = found
       if (isSettled && !isSame(found, this.#reported)) {
         this.#reported = found
-        onChange(found && textOfFile(found))
+        onChange(found && this.#textOf(found))
       }
     } catch (error) {
       if (!this.#hasFailed && !this.#closed) onFailure(error as Error)

@@ -2,6 +2,7 @@
 import { DiskError, NetworkError } from '../base/host.ts'
 import type { ErrorCode } from '../client/errors.ts'
 import type { ControllerErrorCode } from '../protocol/controller/service.ts'
+import { showInLine } from './show.ts'
 
 export const Exit = {
   ok: 0,
@@ -65,6 +66,8 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   internal: Exit.bug,
 }
 
+const OF_SERVERS = ['MillraceError', 'ControllerError']
+
 const CONTROLLER_EXITS: Readonly<Record<ControllerErrorCode, number>> = {
   cancelled: Exit.failed,
   unknown: Exit.failed,
@@ -90,7 +93,9 @@ const CONTROLLER_EXITS: Readonly<Record<ControllerErrorCode, number>> = {
  */
 export function explain(error: unknown): { exit: number; message: string } {
   const exit = exitOf(error)
-  if (exit !== Exit.bug && error instanceof Error) return { exit, message: error.message }
+  // A server's message can have a client's name or id.
+  if (exit !== Exit.bug && error instanceof Error)
+    return { exit, message: OF_SERVERS.includes(error.name) ? showInLine(error.message) : error.message }
   const detail = error instanceof Error ? (error.stack ?? error.message) : String(error)
   return { exit: Exit.bug, message: `This is a bug in Millrace; please report it.\n${detail}` }
 }
@@ -104,6 +109,7 @@ function exitOf(error: unknown): number {
   switch (error.name) {
     case 'ConfigError':
       return Exit.usage
+    case 'EncodingError':
     case 'LogError':
     case 'UsersError':
     case 'TlsError':

@@ -176,7 +176,7 @@ export async function runCommand(args: readonly string[], terminal: Terminal): P
     // A closed stdout (EPIPE) makes other operations fail too, but is a normal exit.
     if (terminal.outputClosed.aborted && !(error instanceof CommandError)) return Exit.ok
     const { exit, message } = explain(error)
-    terminal.note(
+    terminal.failure(
       exit === Exit.usage || error instanceof CommandError ? message : withSegmentNumbers(message),
     )
     return exit

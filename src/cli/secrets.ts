@@ -1,6 +1,6 @@
 /** Reads passwords and tokens. They are never passed as arguments, which other users of the host can see. */
 import { readFileSync } from 'node:fs'
-import { textOfFile } from '../base/parsing/text.ts'
+import { EncodingError, textOfFile } from '../base/parsing/strict-decoder.ts'
 import { CommandError, codeOf, Exit } from './exit.ts'
 import type { Terminal } from './terminal.ts'
 
@@ -28,7 +28,7 @@ async function inputOf(terminal: Terminal): Promise<string> {
     length += (piece as Buffer).length
     if (length > 2 * SECRET_BYTES_MAX) break
   }
-  return textOfFile(Buffer.concat(pieces)).replace(/\r?\n$/, '')
+  return textOfFile(Buffer.concat(pieces), { advice: 'Pass the secret as UTF-8' }).replace(/\r?\n$/, '')
 }
 
 /** The error omits the path, because a password in its place looks like any other name of a file. */
@@ -36,6 +36,8 @@ export function readSecretFile(flag: string, path: string): string {
   try {
     return textOfFile(readFileSync(path))
   } catch (error) {
+    if (error instanceof EncodingError)
+      throw new CommandError(Exit.usage, `Cannot read the file that ${flag} names: ${error.message}`)
     throw new CommandError(
       Exit.usage,
       `Cannot read the file that ${flag} names: ${String(codeOf(error))}. Pass a readable path, not the secret itself`,

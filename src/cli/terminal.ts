@@ -4,7 +4,7 @@ import { type Readable, Writable } from 'node:stream'
 import type { ReadStream, WriteStream } from 'node:tty'
 import { redact } from '../base/parsing/redact.ts'
 import { CommandError, codeOf, Exit } from './exit.ts'
-import { showSafely } from './show.ts'
+import { showInLine, showSafely } from './show.ts'
 import { withWrittenNames } from '../protocol/names.ts'
 
 interface MaybeTerminal {
@@ -102,12 +102,19 @@ export class Terminal {
   async names(options: { readonly json?: boolean }, kind: string, names: readonly string[]): Promise<void> {
     if (names.length === 0) return
     await this.line(
-      names.map((name) => (options.json === true ? JSON.stringify({ [kind]: name }) : name)).join('\n'),
+      names
+        .map((name) => (options.json === true ? JSON.stringify({ [kind]: name }) : showInLine(name)))
+        .join('\n'),
     )
   }
 
-  /** Prints to stderr, without credentials, because that often goes to a log. */
+  /** Prints one line to stderr. It may have a client's name or id, which must not add another. */
   note(text: string): void {
+    this.failure(showInLine(redact(text)))
+  }
+
+  /** Prints to stderr, without credentials, because that often goes to a log. */
+  failure(text: string): void {
     this.endProgress()
     this.#streams.stderr.write(`${showSafely(withWrittenNames(redact(text)))}\n`)
   }

@@ -1,6 +1,7 @@
 /** Parsers for the arguments of options. */
 import { InvalidArgumentError } from 'commander'
 import { readRate, readSize, readSpan } from '../base/parsing/units.ts'
+import { LOCAL, readTime } from '../base/parsing/time.ts'
 import { looksLikePosition } from '../protocol/position.ts'
 import type { Position } from '../client/read/positions.ts'
 
@@ -20,35 +21,29 @@ export function parseBytesPerSecond(text: string): number {
 
 /** Help text for options that take a position. */
 export const POSITIONS =
-  'head, tail, a time (10m for ten minutes ago, or 2026-12-17T12:00) or a saved position'
-
-const DATE = /^\d{4}-\d\d-\d\d$/
-const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
-
-/** Returns NaN for invalid input, including February 31, which `Date` would roll over into March. */
-export function readTime(text: string): number {
-  // Spreadsheets and databases also write 9:00, and the zones +01, +0100 and UTC.
-  const time = (DATE.test(text) ? `${text}T00:00` : text.replace(' ', 'T'))
-    .replace(/T(\d:)/, 'T0$1')
-    .replace(/ UTC$/, 'Z')
-    .replace(/ ?([+-]\d\d):?(\d\d)?$/, (_, hours: string, minutes: string = '00') => `${hours}:${minutes}`)
-  const isDay = new Date(time.slice(0, 10)).getUTCDate() === Number(time.slice(8, 10))
-  return TIME.test(time) && isDay ? Date.parse(time) : Number.NaN
-}
+  'head, tail, a time of arrival (10m for ten minutes ago, or 2026-12-17T12:00) or a saved position'
 
 /** A duration means that long ago. A time without a zone is local time. */
 export function parsePosition(text: string): Position {
   const agoMs = readSpan(text)
   if (!Number.isNaN(agoMs)) return { agoMs }
-  const ms = readTime(text)
+  const ms = readTime(text, LOCAL)
   if (!Number.isNaN(ms)) return new Date(ms)
   if (['head', 'tail'].includes(text) || looksLikePosition(text)) return text
   throw new InvalidArgumentError(`It must be ${POSITIONS}.`)
 }
 
+/** Like a time in `parsePosition`. */
+export function parseEventTime(text: string): Date {
+  const ms = readTime(text, LOCAL)
+  const time = new Date(Number.isNaN(ms) ? Date.now() - readSpan(text) : ms)
+  if (!Number.isNaN(time.getTime())) return time
+  throw new InvalidArgumentError('It must be a time, such as 2026-12-17T12:00, or 10m for ten minutes ago.')
+}
+
 function readLaterTime(text: string): number {
   const spanMs = readSpan(text)
-  return Number.isNaN(spanMs) ? readTime(text) : Date.now() + spanMs
+  return Number.isNaN(spanMs) ? readTime(text, LOCAL) : Date.now() + spanMs
 }
 
 /** Like `parseExpiry`, but the time may have passed. */

@@ -1,6 +1,7 @@
 /** An event with its key, headers and time as a JSON object. HTTP and the command line show and accept this one shape. */
 import { isUtf8 } from 'node:buffer'
-import { dateOf, msOfDate } from '../base/date.ts'
+import { dateOf } from '../base/date.ts'
+import { readTime } from '../base/parsing/time.ts'
 import { membersOf } from '../base/parsing/json-scan.ts'
 import { JsonWriter } from '../base/parsing/json-writer.ts'
 import { afterByteOrderMark } from '../base/parsing/text.ts'
@@ -28,7 +29,6 @@ const MEMBERS = [...WRITABLE, ...ADDED]
 const RAW_MEMBERS = ['key', 'headers', 'value', 'digest']
 /** JSON takes up to six characters for a byte. The limit bounds the memory for parsing. */
 const METADATA_LENGTH_MAX = 8 * METADATA_BYTES_MAX
-const ISO_TIME = /^(\d{4}|[+-]\d{6})-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/
 const QUOTE = 34
 const LAST_DIGIT = 57
 /** The search for a repeated name compares each header with all earlier ones. */
@@ -122,6 +122,9 @@ export function malformedMembers(stored: Buffer): string {
   return `"error":${JSON.stringify(error)},"base64":"${stored.toString('base64')}"`
 }
 
+/** Returns milliseconds, or NaN. */
+type ReadTime = (text: string) => number
+
 interface ParseOptions {
   /** The time from which `delayMs` counts. */
   readonly nowMs: number
@@ -129,6 +132,8 @@ interface ParseOptions {
   readonly contents?: readonly string[] | undefined
   /** For a caller that encodes every value again. */
   readonly ignoresRawValue?: boolean
+  /** For a caller that knows the zone of times without one. */
+  readonly readTime?: ReadTime
 }
 
 export interface ParsedRecord extends Envelope {
@@ -142,7 +147,7 @@ export interface ParsedRecord extends Envelope {
  */
 export function parseRecord(
   json: Buffer,
-  { nowMs, contents = CONTENTS, ignoresRawValue = false }: ParseOptions,
+  { nowMs, contents = CONTENTS, ignoresRawValue = false, readTime: read }: ParseOptions,
 ): ParsedRecord {
   if (!isUtf8(json)) refuse('is not valid UTF-8')
   const members = objectOf(afterByteOrderMark(json), MEMBERS, WRITABLE) ?? refuse('is not a JSON object')
@@ -163,7 +168,7 @@ export function parseRecord(
   const headers = headersOf(parsed(members, 'headers'), parsed(raw, 'headers'))
   return {
     key: keyOf(parsed(members, 'key'), parsed(raw, 'key')),
-    timestamp: time === undefined ? -1 : parseTime(time),
+    timestamp: time === undefined ? -1 : parseTime(time, 'time', read),
     headers: delay === undefined ? headers : [...headers, delay],
     value: isUnedited ? fromBase64(stringOf(raw!.get('value')!), 'raw.value') : given,
     schemaId: schemaId as number | undefined,
@@ -171,9 +176,11 @@ export function parseRecord(
 }
 
 /** Returns milliseconds. Throws `InvalidRecordError`. */
-export function parseTime(time: unknown, member = 'time'): number {
-  const ms = typeof time === 'string' && ISO_TIME.test(time) ? msOfDate(time) : NaN
-  return Number.isInteger(ms) ? ms : expected(member, 'a time with a zone, such as 2026-12-17T12:00:00Z')
+export function parseTime(time: unknown, member = 'time', read: ReadTime = readTime): number {
+  const ms = typeof time === 'string' ? read(time) : NaN
+  return Number.isInteger(ms)
+    ? ms
+    : expected(member, 'a day that exists, alone or with a time and a zone, such as 2026-12-17T12:00:00Z')
 }
 
 /** The header of a delay that a client has asked for. */

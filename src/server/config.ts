@@ -7,7 +7,7 @@ import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
 import { type MappedPort, parseAdvertise, parseMappedPorts } from '../base/parsing/address.ts'
 import { looksSecret, notAPath } from '../base/parsing/redact.ts'
 import { S3_SETTINGS, type S3Config } from '../base/parsing/s3-settings.ts'
-import { textOfFile } from '../base/parsing/text.ts'
+import { textOfFile } from '../base/parsing/strict-decoder.ts'
 import { readAgeAndSize, readRate, readSize, readSpan } from '../base/parsing/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
 import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
@@ -718,7 +718,13 @@ export function settingsReader(sources: Sources): <K extends keyof ServerConfig>
     if (needsCluster !== undefined && backend()?.startsWith(needsCluster) !== true)
       throw new ConfigError(`${given.from} applies only with --cluster ${BACKENDS[needsCluster]}`.trimEnd())
     const isSecret = looksSecret(given.text)
-    if (isSecret && ['FILE', 'DIR'].includes(setting.argument)) throw new ConfigError(notAPath(given.from))
+    const isPath = ['FILE', 'DIR'].includes(setting.argument)
+    // In JSON, the separators of a Windows path can be valid escapes.
+    if (isPath && /^[a-z]:.*[\b\t\n\f\r]/i.test(given.text))
+      throw new ConfigError(
+        `${given.from} has a control character. In JSON, write each backslash of a path twice`,
+      )
+    if (isSecret && isPath) throw new ConfigError(notAPath(given.from))
     try {
       return setting.parse(given.text)
     } catch (error) {
@@ -833,7 +839,7 @@ function readFile(path: string): Record<string, string> {
     throw new ConfigError(`The configuration ${path} must be a JSON object of settings`)
   const values: Record<string, string> = {}
   for (const [key, value] of Object.entries(parsed)) {
-    if (!(key in SETTINGS))
+    if (!Object.hasOwn(SETTINGS, key))
       throw new ConfigError(
         `Unknown setting ${key} in ${path}. Valid settings: ${Object.keys(SETTINGS).join(', ')}`,
       )

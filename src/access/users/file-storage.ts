@@ -2,7 +2,7 @@
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { DiskError, type File, type Host } from '../../base/host.ts'
-import { textOfFile } from '../../base/parsing/text.ts'
+import { textOfFile } from '../../base/parsing/strict-decoder.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { readSmall, WatchedFile } from '../watched-file.ts'
 import type { UserStorage, UserStorageListener } from './storage.ts'
@@ -46,7 +46,7 @@ export class FileUserStorage implements UserStorage {
   /** Resolves with undefined if the file does not exist. */
   async read(): Promise<string | undefined> {
     const bytes = await readSmall(this.#host.disk, this.name).catch(this.#explain)
-    return bytes && textOfFile(bytes)
+    return bytes && textOfFile(bytes, { advice: `Save ${this.name} as UTF-8` })
   }
 
   /** Rejects with `failed-precondition` if the file is locked or cannot be replaced. */

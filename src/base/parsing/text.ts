@@ -16,14 +16,9 @@ export function withoutByteOrderMark(text: string): string {
   return text.charCodeAt(0) === 0xfeff ? text.slice(1) : text
 }
 
-/** Whether the bytes begin like a file that `>` has written in PowerShell 5: little-endian UTF-16 with a mark. */
+/** Whether the bytes begin like UTF-16 with a mark, as `>` writes it in PowerShell 5. */
 export function isUtf16(bytes: Uint8Array): boolean {
-  return bytes[0] === 0xff && bytes[1] === 0xfe && bytes.includes(0)
-}
-
-/** Decodes a file that a person may have edited, such as a configuration or a password. */
-export function textOfFile(bytes: Buffer): string {
-  return withoutByteOrderMark(bytes.toString(isUtf16(bytes) ? 'utf16le' : 'utf8'))
+  return bytes[0]! + bytes[1]! === 0xff + 0xfe && bytes.includes(0)
 }
 
 /** Decodes UTF-8. Throws for invalid bytes, which `toString` would silently replace with U+FFFD. */

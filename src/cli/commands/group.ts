@@ -71,7 +71,11 @@ export function groupCommand(terminal: Terminal): Command {
     'create, list, describe, reset and delete reader groups and Kafka groups',
   )
   addVerb(command, 'create', [GROUP, '<stream>'], 'create a group that reads a stream')
-    .option('--from <position>', `start position: ${POSITIONS} (default: head)`, parsePosition)
+    .option(
+      '--from <position>',
+      `start position: ${POSITIONS} (default: head). A Kafka group goes by event time`,
+      parsePosition,
+    )
     .addOption(
       new Option('--keeps <events>', 'events that retention must keep for this group').choices([
         'unread',
@@ -96,7 +100,11 @@ export function groupCommand(terminal: Terminal): Command {
     .option('--kafka', KAFKA_ONLY)
     .action((name: string, options: KindOptions) => describe(terminal, name, options))
   addVerb(command, 'reset', [GROUP], 'move a group to another position')
-    .requiredOption('--to <position>', `${POSITIONS}; or retained, to pass only deleted events`, parseTarget)
+    .requiredOption(
+      '--to <position>',
+      `${POSITIONS}; or retained, to pass only deleted events. A Kafka group goes by event time`,
+      parseTarget,
+    )
     .option('--topic <name>', 'move a Kafka group only in this topic (default: all for which it has offsets)')
     .option('--kafka', KAFKA_ONLY)
     .option('--yes', 'skip the confirmation prompt')
@@ -183,7 +191,7 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
       })
       for (const id of listed?.ids ?? []) {
         const group = scopedName(scope, id)
-        await terminal.result(options, { group, kafka: true }, group)
+        await terminal.result(options, { group, kafka: true }, showInLine(group))
       }
     }
   })

@@ -5,7 +5,7 @@ import type { KafkaReset } from '../../protocol/admin/resource-views.ts'
 import type { From, GroupInfo, GroupName, TopicInfo } from '../../protocol/kafka/service.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { DEFAULT_SCOPE } from '../names.ts'
-import { showAbout, showCount, showNumber, showTable } from '../show.ts'
+import { showAbout, showCount, showInLine, showNumber, showTable } from '../show.ts'
 
 const known = (value: number | undefined): string => (value === undefined ? '-' : showNumber(value))
 const showBehind = (ms: number): string => (ms === 0 ? '0 seconds' : showAbout(ms))
@@ -22,7 +22,7 @@ export function kafkaPosition(position: Position, nowMs: number): From {
   if (at === 'head' || at === 'tail') return at
   throw new CommandError(
     Exit.usage,
-    'A saved position applies only to reader groups. For a Kafka group, use head, tail or a time',
+    'A saved position applies only to reader groups. For a Kafka group, use head, tail or an event time',
   )
 }
 
@@ -68,7 +68,7 @@ export function showGroup({ group, type, state, members, offsets, problems = [] 
   const table = (head: string[], rows: string[][], right: number[] = []): string[] =>
     rows.length === 0 ? [] : [showTable([head, ...rows], { indent: '  ', right })]
   return [
-    group,
+    showInLine(group),
     showTable(facts, { indent: '  ' }),
     ...table(['TOPIC', 'PARTITION', 'OFFSET', 'END', 'LAG', 'BEHIND', 'MEMBER'], offsetRows, [1, 2, 3, 4, 5]),
     ...table(['MEMBER', 'CLIENT', 'HOST', 'PARTITIONS'], memberRows),

@@ -1,9 +1,11 @@
 /** Finds the routing key in an event that is a line of text or a JSON document. */
+import { isUtf8 } from 'node:buffer'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { parsePointer, textAt, whyNoTextAt } from '../../base/parsing/json-pointer.ts'
 import { afterByteOrderMark, byteOrderMarkBytes } from '../../base/parsing/text.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showCount } from '../show.ts'
+import { ENCODING_ADVICE } from './input/problems.ts'
 
 export interface KeySelector {
   /** Undefined if the event has no such key. */
@@ -46,9 +48,14 @@ export function fieldSelector(field: number): KeySelector {
   return {
     select(event) {
       const range = findField(event, field)
-      return range === undefined ? undefined : bufferOf(event).toString('utf8', range.start, range.end)
+      const key = range && event.subarray(range.start, range.end)
+      // Decoding would give different keys the same text.
+      return key && isUtf8(key) ? bufferOf(key).toString() : undefined
     },
-    explain: (event) => `has ${showCount(countFields(event), 'field')}, so there is no field ${field}`,
+    explain: (event) =>
+      findField(event, field) === undefined
+        ? `has ${showCount(countFields(event), 'field')}, so there is no field ${field}`
+        : `has a key that is not valid UTF-8. ${ENCODING_ADVICE}`,
   }
 }
 

@@ -1,7 +1,7 @@
 /** `millrace site` and `millrace mirror`: copies of streams from other sites. */
 import { readFileSync } from 'node:fs'
 import { Command, Option } from 'commander'
-import { textOfFile } from '../../base/parsing/text.ts'
+import { textOfFile } from '../../base/parsing/strict-decoder.ts'
 import type { Mirror } from '../../client/metadata/mirror.ts'
 import { parseControllerUri } from '../../client/wire/controller-uri.ts'
 import type { MirrorStatus, Promotion, Rejoining, SiteSettings } from '../../protocol/admin/mirrors.ts'
@@ -236,7 +236,7 @@ function showStatuses(all: readonly MirrorStatus[]): string {
   const table = showTable([['STREAM', 'SOURCE', 'STATE', 'LAG', 'BEHIND', 'LAST CONTACT'], ...rows], {
     right: [3, 4],
   })
-  return [table, ...reasons, ...warnings].join('\n')
+  return [table, ...[...reasons, ...warnings].map(showInLine)].join('\n')
 }
 
 const OLD_SOURCE: Readonly<Record<NonNullable<Promotion['source']>, string>> = {

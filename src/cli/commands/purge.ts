@@ -6,6 +6,7 @@ import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
 import { withProgress } from './recovery/progress.ts'
+import { showInLine } from '../show.ts'
 
 const HELP = `
 Applies the retention and compaction that are due. Then it rewrites the files and chunks that have deleted data, on all
@@ -34,7 +35,9 @@ export function purgeCommand(terminal: Terminal): Command {
       if (blocked === undefined)
         throw new CommandError(Exit.failed, `${store} cannot purge. Upgrade it to this version of Millrace`)
       const isComplete = blocked.length === 0
-      const text = isComplete ? `Purged ${store}.` : blocked.map(({ message }) => message).join('\n')
+      const text = isComplete
+        ? `Purged ${store}.`
+        : blocked.map(({ message }) => showInLine(message)).join('\n')
       await terminal.result(options, { isComplete, blocked }, text)
       if (!isComplete) throw new CommandError(Exit.failed, `${store} may still have deleted data.`)
     })

@@ -34,3 +34,16 @@ test(
     strictEqual(await read('--until', cut.stdout.trim()), 'x 1\n')
   }),
 )
+
+test(
+  'read: selects by event time, and notes a period of arrivals before the stream existed',
+  withServer(async (run) => {
+    await run(['write', 'a', '--time-column', 'at'], { input: 'at\n2026-03-25\n2026-03-01\n2026-03-15\n' })
+    const [start, end] = ['2026-03-01T00:00Z', '2026-03-15T00:00Z']
+    const own = await run(['read', 'a', '--event-from', start, '--event-until', end])
+    strictEqual(own.stdout + own.stderr, '{"at":"2026-03-01"}\n')
+    match((await run(['read', 'a', '--from', start, '--until', end])).stderr, /by arrival.*--event-from/)
+    strictEqual((await run(['read', 'a', '--from', 'tail'])).stderr, '')
+    strictEqual((await run(['read', 'a', '--event-from', '2026-02-30'])).status, 2)
+  }),
+)

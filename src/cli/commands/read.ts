@@ -16,7 +16,7 @@ import { contentOf, handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showAgo, showCount, showNumber } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
-import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
+import { parseEventTime, parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 
 const HELP = `
 Prints each event unchanged, followed by a newline. On a terminal, control characters are escaped, such as \\u001b.
@@ -27,6 +27,9 @@ Through an alias or a set, "stream" names the stream that stores the event.
 It also has its stored "key", "headers" and "time". If no key is stored, --key-field or --key finds one in the value.
 "raw" has the exact bytes of whatever JSON cannot show, so \`millrace write --records\` loses nothing.
 A tombstone has "deleted": true and no value. Without --json, it is printed as null.
+
+A time in --from and --until is that of the events' arrival. --event-from and --event-until select by event time, which a
+writer or an import has stored with each event.
 
 --match-key reads only the segments that can hold the key. If the stream stores no keys, also pass the --key or
 --key-field that they were written with.
@@ -39,6 +42,7 @@ Examples:
   millrace read demo/orders
   millrace read demo/orders --follow --from tail
   millrace read demo/orders --from 10m
+  millrace read shop/orders --event-from 2026-03-01T00:00Z --event-until 2026-04-01T00:00Z
   millrace read demo/orders --last 10 --follow
   millrace read shop/orders --match-key ada --last 1
   millrace read shop/orders --group billing --max 100 --json`
@@ -46,6 +50,8 @@ Examples:
 interface ReadOptions extends ServerOption, KeyOptions {
   readonly from?: Position
   readonly until?: Position
+  readonly eventFrom?: Date
+  readonly eventUntil?: Date
   readonly matchKey?: string
   readonly last?: number
   readonly follow?: boolean
@@ -76,6 +82,10 @@ export function readCommand(terminal: Terminal): Command {
         .argParser(parsePosition)
         .conflicts('follow'),
     )
+    .addOption(
+      eventTimeOption('--event-from <time>', 'print only the events with this event time or a later one'),
+    )
+    .addOption(eventTimeOption('--event-until <time>', 'print only the events with an earlier event time'))
     .addOption(new Option('--match-key <key>', 'print only the events with this key').conflicts('group'))
     .option('-f, --follow', 'keep waiting for new events')
     .option('--group <name>', 'read as a member of this reader group')
@@ -102,6 +112,10 @@ export function readCommand(terminal: Terminal): Command {
     })
 }
 
+function eventTimeOption(flags: string, description: string): Option {
+  return new Option(flags, description).argParser(parseEventTime).conflicts(['group', 'last'])
+}
+
 type Options = ReadOptions & { readonly selector: KeySelector | undefined }
 
 /** Each line has a position, which is long if the stream has many segments. So a batch is printed in parts. */
@@ -114,6 +128,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   const decoder = options.raw === true ? undefined : jsonDecoder(terminal, store, stream)
   const reader = openReader(store, stream, { ...options, signal, keys: keysOf(options, decoder) })
   let left = max
+  let hasPrinted = false
   let malformed: string | undefined
   try {
     for await (const batch of reader.batches()) {
@@ -124,6 +139,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
       const step = options.json === true ? JSON_LINES_MAX : events.length
       for (let at = 0; at < events.length && !terminal.outputClosed.aborted; at += step)
         await terminal.write(show(events.slice(at, at + step), decoded.slice(at, at + step)))
+      hasPrinted = true
       malformed ??= events.find(isMalformed)?.pointer
       if (terminal.outputClosed.aborted) break
       left -= events.length
@@ -138,6 +154,10 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
         `Some events have a malformed envelope, first ${malformed}. Only --json shows their bytes`,
       )
     if (left === 0) return
+    if (!hasPrinted && (await rawStream(store, stream, {}).isBeforeCreation(options.until, { signal })))
+      terminal.note(
+        `--from and --until select by arrival, and ${stream} was created later. To select by event time, use --event-from and --event-until`,
+      )
     // The stream was sealed or deleted. If it was deleted, `info` fails the command.
     if (options.follow === true && !signal.aborted) await handle(store, stream).info()
     else if (options.group !== undefined && !signal.aborted)
@@ -182,7 +202,9 @@ function openReader(
     onMissed: options.onMissed,
     signal,
   } as const
-  if (group === undefined) return stream.read({ ...start, ...common, last, key })
+  const { eventFrom, eventUntil } = options
+  const eventTime = (eventFrom ?? eventUntil) && { start: eventFrom, end: eventUntil }
+  if (group === undefined) return stream.read({ ...start, ...common, last, key, eventTime })
   return groupOf(store, name, group, start).reader(common)
 }
 

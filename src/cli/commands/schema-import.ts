@@ -16,6 +16,7 @@ import { readSecretFile } from '../secrets.ts'
 import { withController } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
+import { showInLine } from '../show.ts'
 
 const SUBJECTS_AT_ONCE = 8
 const REQUEST_MS_MAX = 60_000
@@ -58,7 +59,7 @@ export function addImportVerb(noun: Command, terminal: Terminal): void {
         ...refused.map(({ subject, version, reason }) => `${subject}, version ${version}: ${reason}`),
         `Imported ${imported} of ${registry.versions.length} versions into ${scope}`,
       ]
-      await terminal.result(options, { imported, refused }, lines.join('\n'))
+      await terminal.result(options, { imported, refused }, lines.map(showInLine).join('\n'))
       if (refused.length > 0)
         throw new CommandError(
           Exit.failed,

@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises'
 import { extname } from 'node:path'
 import { Command, InvalidArgumentError, Option } from 'commander'
-import { withoutByteOrderMark } from '../../base/parsing/text.ts'
+import { EncodingError, textOfFile } from '../../base/parsing/strict-decoder.ts'
 import { parseStreamName } from '../../client/metadata/stream-name.ts'
 import type { Subject } from '../../client/registry/subject.ts'
 import { COMPATIBILITY_LEVELS, type CompatibilityLevel } from '../../protocol/controller/registry.ts'
@@ -13,8 +13,10 @@ import {
   subjectOf,
 } from '../../protocol/admin/schemas.ts'
 import { CommandError, Exit } from '../exit.ts'
+import { encodingOption } from './input/options.ts'
+import { ENCODING_ADVICE } from './input/problems.ts'
 import { withStore } from '../session.ts'
-import { showTable } from '../show.ts'
+import { showInLine, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parsePositiveInteger } from '../units.ts'
 import { addImportVerb } from './schema-import.ts'
@@ -34,6 +36,7 @@ const TYPES: Readonly<Record<string, SchemaType>> = { '.avsc': 'AVRO', '.json': 
 interface Options extends VerbOptions {
   readonly subject?: boolean
   readonly type?: string
+  readonly encoding?: string
   readonly reference?: readonly SchemaReference[]
   readonly compatibility?: string
   readonly lenient?: boolean
@@ -79,7 +82,7 @@ export function schemaCommand(terminal: Terminal): Command {
       })
       const compatible = problems.length === 0
       const lines = problems.map(({ path, reason }) => (path === '' ? reason : `${path}: ${reason}`))
-      const text = compatible ? `${file} is compatible with ${name}` : lines.join('\n')
+      const text = compatible ? `${file} is compatible with ${name}` : lines.map(showInLine).join('\n')
       await terminal.result(options, { compatible, problems }, text)
       if (!compatible) throw new CommandError(Exit.failed, `${file} is not compatible with ${name}`)
     },
@@ -119,6 +122,7 @@ export function schemaCommand(terminal: Terminal): Command {
 
 function addFileOptions(verb: Command): Command {
   return verb
+    .addOption(encodingOption())
     .addOption(
       new Option('--type <type>', 'the format (default: by the extension .avsc, .json or .proto)').choices(
         Object.values(TYPES).map((type) => type.toLowerCase()),
@@ -148,11 +152,17 @@ function addReference(text: string, earlier: readonly SchemaReference[] = []): S
   return [...earlier, { name, subject, version: Number(version) }]
 }
 
-async function readSchema(file: string, { type, reference = [] }: Options): Promise<Schema> {
+async function readSchema(file: string, { type, reference = [], encoding }: Options): Promise<Schema> {
   const schemaType = (type?.toUpperCase() as SchemaType | undefined) ?? TYPES[extname(file).toLowerCase()]
   if (schemaType === undefined)
     throw new CommandError(Exit.usage, `The name of ${file} does not tell its format. Add --type`)
-  return { schemaType, schema: withoutByteOrderMark(await readFile(file, 'utf8')), references: reference }
+  try {
+    const schema = textOfFile(await readFile(file), { encoding, advice: ENCODING_ADVICE })
+    return { schemaType, schema, references: reference }
+  } catch (error) {
+    if (!(error instanceof EncodingError)) throw error
+    throw new CommandError(Exit.failed, `Cannot read ${file}: ${error.message}`)
+  }
 }
 
 function withSubject<R>(name: string, options: Options, use: (subject: Subject) => Promise<R>): Promise<R> {

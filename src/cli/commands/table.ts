@@ -12,6 +12,7 @@ import type { Terminal } from '../terminal.ts'
 import { noScope, scopesOf } from './listing.ts'
 import { contentOf } from './raw-events.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
+import { showInLine } from '../show.ts'
 
 interface Options extends VerbOptions {
   readonly ifVersion?: string
@@ -166,9 +167,10 @@ function show(
   key: string,
   entry: Entry<Uint8Array> | undefined,
 ): Promise<void> {
-  if (entry === undefined) return terminal.result(options, { key, deleted: true }, key)
+  if (entry === undefined) return terminal.result(options, { key, deleted: true }, showInLine(key))
   const value = Buffer.from(entry.value)
-  if (options.json !== true) return terminal.write(Buffer.concat([Buffer.from(`${key}\t`), value, NEWLINE]))
+  if (options.json !== true)
+    return terminal.write(Buffer.concat([Buffer.from(`${showInLine(key)}\t`), value, NEWLINE]))
   return terminal.line(`${JSON.stringify({ key, version: entry.version }).slice(0, -1)},${contentOf(value)}}`)
 }
 

@@ -1,21 +1,20 @@
 /** `millrace write`: writes each line of stdin as an event. */
-import { fstatSync } from 'node:fs'
 import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promises'
 import { Command, InvalidArgumentError, Option } from 'commander'
-import { isUtf16 } from '../../base/parsing/text.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { isPlain, type NewRecord, recordStream } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream-handle.ts'
 import type { Writer } from '../../client/write/writer.ts'
-import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 import { parseHeader } from '../../protocol/record-json.ts'
 import { type Header, notBeforeOf } from '../../protocol/segment/envelope.ts'
 import { withClientNotes } from '../client-notes.ts'
-import { CommandError, codeOf, Exit, explain } from '../exit.ts'
-import { type LineOptions, lineParser, type ParseLine } from './line-records.ts'
+import { CommandError, Exit, explain } from '../exit.ts'
+import { checkInput, type InputOptions, previewInput } from './input/check.ts'
+import { eachRecord, type Format } from './input/format.ts'
+import { addInputOptions, checkInputOptions } from './input/options.ts'
+import { Source } from './input/source.ts'
 import { addKeyOptions, type KeyOptions, keySelector } from './keys.ts'
-import { LineSplitter } from './lines.ts'
 import { splitName } from '../names.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showBytes, showCount, showNumber, showSeconds } from '../show.ts'
@@ -26,6 +25,10 @@ const HELP = `
 Each line, without its newline, becomes one event. Events with the same key stay in order, and so do those without a
 key. The stream is created if it does not exist. The command exits once the server has fsynced every event.
 A final line without a newline is also written, unless the command is interrupted.
+
+With --key, --records, --encode or --csv, the input is text: UTF-8, or what its byte order mark or --encoding names. Empty lines are
+skipped. A regular file is checked whole before anything is stored. What has two readings is refused, and the error names the flag
+that settles it. Try a file with --check first, because a stream cannot take events back.
 
 With --records, each line is an object as \`millrace read --json\` prints it: "key", "headers", "time", and one of "value",
 "text", "base64" and "deleted". "raw" restores the exact bytes of what you have not edited. To remove a key or all headers,
@@ -42,7 +45,7 @@ Examples:
   millrace read shop/payments --json | jq -c '.value.total *= 100' | millrace write shop/cents --records
   tail -F access.log | millrace write logs/access`
 
-interface WriteOptions extends ServerOption, KeyOptions, LineOptions {
+interface WriteOptions extends ServerOption, KeyOptions, Omit<InputOptions, 'stream' | 'selector'> {
   readonly json?: boolean
   readonly spread?: boolean
 }
@@ -51,7 +54,7 @@ export function writeCommand(terminal: Terminal): Command {
   const command = new Command('write')
     .description('write each line of stdin to a stream')
     .argument('<stream>', "scope/name, or just a name for the scope 'default'")
-  return addServerOption(addKeyOptions(command))
+  return addInputOptions(addServerOption(addKeyOptions(command)))
     .option('--header <name=value>', 'add this header to every event; repeatable', addHeader)
     .option(
       '--not-before <time>',
@@ -63,24 +66,6 @@ export function writeCommand(terminal: Terminal): Command {
         '--records',
         'each line is a JSON object with a value, and optionally a key, headers and a time',
       ).conflicts(['key', 'keyField']),
-    )
-    .addOption(
-      new Option('--csv', 'each row of CSV becomes a JSON object; the first row names the columns').conflicts(
-        ['records', 'key', 'keyField'],
-      ),
-    )
-    .addOption(csvOption('--key-column <name>', 'use this column as the key'))
-    .addOption(csvOption('--time-column <name>', "use this column as the event's time"))
-    .addOption(
-      csvOption('--numbers <names>', 'these columns have numbers, not text; separated by commas').argParser(
-        addNames,
-      ),
-    )
-    .addOption(
-      csvOption(
-        '--delimiter <text>',
-        String.raw`what separates columns, such as ';' or '\t' (default: a comma)`,
-      ).argParser(parseDelimiter),
     )
     .option('--spread', 'spread the events without a key over all segments, in no order')
     .option('--encode', "encode each line of JSON with the latest version of the stream's schema")
@@ -94,40 +79,23 @@ export function writeCommand(terminal: Terminal): Command {
     .action(async (name: string, options: WriteOptions) => {
       const { scope, name: stream } = splitName(name)
       const selector = keySelector(options)
-      refuseDirectory(terminal.stdin)
+      checkInputOptions(options)
+      const source = new Source(terminal.stdin)
       const settings = { ...options, stream: `${scope}/${stream}`, selector }
-      await withStore(options, (store) =>
-        withClientNotes(terminal, async () => {
-          const parse = await lineParser(store, settings.stream, settings)
-          await new LineWriter(terminal, store, { ...settings, parse }).run()
-        }),
-      )
+      const run = (store: Store): Promise<void> =>
+        options.check === true
+          ? previewInput(terminal, source, settings, store)
+          : withClientNotes(terminal, () => new LineWriter(terminal, store, source, settings).run())
+      // Only schemas need the server.
+      if (options.check && !options.encode && !options.records) await previewInput(terminal, source, settings)
+      else await withStore(options, run)
     })
-}
-
-function csvOption(flags: string, description: string): Option {
-  return new Option(flags, `for CSV: ${description}`).implies({ csv: true })
-}
-
-function addNames(text: string, before: readonly string[] = []): readonly string[] {
-  return [...before, ...text.split(',')]
-}
-
-function parseDelimiter(text: string): string {
-  if (text === '') throw new InvalidArgumentError('It must not be empty.')
-  return text === String.raw`\t` ? '\t' : text
 }
 
 function addHeader(text: string, before: readonly Header[] = []): readonly Header[] {
   const header = parseHeader(text)
   if (header === undefined) throw new InvalidArgumentError('It must be NAME=VALUE, such as source=import.')
   return [...before, header]
-}
-
-/** Node reads a directory as an empty input. */
-function refuseDirectory(input: object): void {
-  if ('fd' in input && input.fd === 0 && fstatSync(input.fd).isDirectory())
-    throw new CommandError(Exit.failed, 'Cannot read the input: it is a directory')
 }
 
 /** Interval between flushes, which find out how many events are durable. */
@@ -141,19 +109,18 @@ const STALLED_MS = 3000
 const DISCONNECTED_TICKS_MAX = 20
 /** Ctrl-C also kills the process that feeds stdin, often mid-line. EOF can arrive this much earlier than the signal. */
 const SIGNAL_MS = 100
-/** JSON takes up to six characters for a byte, and `raw` can repeat the value. */
-const RECORD_BYTES_MAX = 8 * EVENT_BYTES_MAX
 
-interface Settings extends WriteOptions {
-  readonly stream: string
-  readonly parse: ParseLine
-}
+type Settings = WriteOptions & InputOptions
 
 class LineWriter {
   readonly #terminal: Terminal
   readonly #stream: string
   readonly #store: Store
+  readonly #source: Source
   readonly #settings: Settings
+  #format: Format | undefined
+  /** How many of the format's notes are printed. */
+  #noted = 0
   readonly #startedMs = performance.now()
   readonly #stop: AbortSignal
   /** Opened with the first record, which decides whether a missing stream gets metadata. */
@@ -175,7 +142,8 @@ class LineWriter {
   #hasReportedStall = false
   #flushedMs = performance.now()
 
-  constructor(terminal: Terminal, store: Store, settings: Settings) {
+  constructor(terminal: Terminal, store: Store, source: Source, settings: Settings) {
+    this.#source = source
     this.#terminal = terminal
     this.#stop = terminal.stopSignal()
     this.#stream = settings.stream
@@ -197,6 +165,8 @@ class LineWriter {
     // After a timeout, closing the store discards the writer without waiting for the server.
     if (!this.#timedOut.signal.aborted) await this.#writer?.close().catch(failed)
     clearInterval(ticker)
+    this.#source.close()
+    this.#printNotes()
     this.#terminal.endProgress()
     if (failures.length > 0) throw this.#stopped(failures[0])
     if (this.#stop.aborted) throw this.#stopped(undefined)
@@ -205,54 +175,47 @@ class LineWriter {
   }
 
   async #pushAll(): Promise<void> {
-    const { stdin } = this.#terminal
-    const lines =
-      this.#settings.csv === true
-        ? new (await import('./csv-rows.ts')).CsvRows(this.#settings)
-        : new LineSplitter(this.#settings.records === true ? RECORD_BYTES_MAX : EVENT_BYTES_MAX)
     const onStop = (): void => {
       this.#terminal.note(
         'Stopping once all events read so far are durable. Press Ctrl-C again to stop immediately.',
       )
-      stdin.destroy()
+      this.#source.close()
     }
     if (this.#stop.aborted) return
     this.#stop.addEventListener('abort', onStop)
     try {
-      for await (const chunk of stdin) {
-        lines.push(chunk as Buffer)
-        for (let line = lines.next(); line !== undefined; line = lines.next()) {
-          const backpressure = this.#push(line, lines.number)
-          if (backpressure !== undefined) await orAborted(backpressure, this.#timedOut.signal)
-        }
+      const { format } = await checkInput(this.#source, this.#settings, this.#store)
+      this.#format = format
+      this.#printNotes()
+      const pass = format.newPass()
+      const push = (record: NewRecord): Promise<void> | undefined => {
+        this.#stop.throwIfAborted()
+        format.settle()
+        this.#bytes += record.value?.length ?? 0
+        const backpressure = this.#pushRecord(record, pass.line())
+        return backpressure && orAborted(backpressure, this.#timedOut.signal)
       }
-      let last = await lines.rest()
+      await eachRecord(pass, { chunks: this.#source.all(), isWhole: false }, push)
+      const last = pass.rest()
       if (last === undefined) return
       await sleep(SIGNAL_MS, undefined, { signal: this.#stop })
       // After a long wait for the CPU, timers fire before pending signals are handled.
       await nextLoop(undefined, { signal: this.#stop })
-      for (; last !== undefined; last = await lines.rest()) await this.#push(last, lines.number)
+      await push(await last)
+      await eachRecord(pass, { chunks: [], isWhole: true }, push)
     } catch (error) {
       if (this.#stop.aborted || this.#hasFailed) return
-      if (isReadError(error))
-        throw new CommandError(Exit.failed, `Cannot read the input: ${error.message}`, { cause: error })
       throw error
     } finally {
       this.#stop.removeEventListener('abort', onStop)
     }
   }
 
-  #push(line: Buffer, number: number): undefined | Promise<void> {
-    // Splitting UTF-16 at newline bytes would store half characters.
-    if (number === 1 && isUtf16(line))
-      throw new CommandError(
-        Exit.failed,
-        'The input is UTF-16. Convert it to UTF-8, for example with `iconv -f utf-16 -t utf-8`',
-      )
-    const record = this.#settings.parse(line, number)
-    this.#bytes += line.length
-    if (record instanceof Promise) return record.then((one) => this.#pushRecord(one, number))
-    return this.#pushRecord(record, number)
+  #printNotes(): void {
+    for (const note of this.#format?.notes.slice(this.#noted) ?? []) {
+      this.#terminal.note(note)
+      this.#noted++
+    }
   }
 
   #pushRecord(record: NewRecord, number: number): undefined | Promise<void> {
@@ -281,6 +244,7 @@ class LineWriter {
   }
 
   #tick(): void {
+    this.#printNotes()
     const now = performance.now()
     const waitedMs = now - this.#flushedMs
     const pushed = this.#events
@@ -295,7 +259,7 @@ class LineWriter {
         () => {
           // The last flush reports the same failure. It must not wait for the end of the input.
           this.#hasFailed = true
-          this.#terminal.stdin.destroy()
+          this.#source.close()
         },
       )
     }
@@ -327,16 +291,13 @@ class LineWriter {
 
   #stopped(cause: unknown): CommandError {
     const least = this.#durable === this.#events ? '' : 'at least '
-    const canContinue = this.#settings.csv === true && least === '' && this.#durable > 0
-    const remedy = `. To continue without storing them twice, keep the header, and remove the rows up to line ${this.#lastLine}`
+    const rows = this.#settings.csv ? 'keep the header, and remove the rows' : 'remove the lines'
+    const remedy = `. To continue without storing them twice, ${rows} up to line ${this.#lastLine}`
+    const canContinue = least === '' && this.#durable > 0 && this.#terminal.stdin.isTTY !== true
     const state = `Durable: ${least}${showCount(this.#durable, 'event')}${canContinue ? remedy : ''}`
     if (cause === undefined)
       return new CommandError(Exit.failed, `Interrupted before the end of the input. ${state}`)
     const { exit, message } = explain(cause)
     return new CommandError(exit, `${message}\n${state}`, { cause })
   }
-}
-
-function isReadError(error: unknown): error is Error {
-  return error instanceof Error && typeof codeOf(error) === 'string' && 'syscall' in error
 }

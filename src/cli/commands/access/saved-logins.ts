@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } 
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { retryWhileBusy } from '../../../base/node/busy-files.ts'
-import { textOfFile } from '../../../base/parsing/text.ts'
+import { textOfFile } from '../../../base/parsing/strict-decoder.ts'
 import type { Credentials } from '../../../client/wire/credentials.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
 

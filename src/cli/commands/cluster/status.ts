@@ -3,7 +3,7 @@ import { Command } from 'commander'
 import type { ClusterStatus, NodeStatus } from '../../../protocol/admin/cluster-status.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'
-import { showBytes, showCount, showNumber, showStandby, showTable } from '../../show.ts'
+import { showBytes, showCount, showInLine, showNumber, showStandby, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 
@@ -69,7 +69,7 @@ function showStatus(status: ClusterStatus): string {
     ...(status.warnings ?? []).map((one) => `Warning: ${one}`),
     problems.length === 0
       ? 'The cluster is healthy.'
-      : `Problems:\n${problems.map((one) => `  ${one}`).join('\n')}`,
+      : `Problems:\n${problems.map((one) => `  ${showInLine(one)}`).join('\n')}`,
   ].join('\n\n')
 }
 

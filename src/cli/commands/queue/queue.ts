@@ -43,7 +43,7 @@ Examples:
   millrace queue skip shop/sending 0:17:1k3x9w0c2m
   millrace queue redrive shop/sending`
 
-const STARTS = 'head, tail or a time (10m for ten minutes ago, or 2026-12-17T12:00)'
+const STARTS = 'head, tail or a time of arrival (10m for ten minutes ago, or 2026-12-17T12:00)'
 const YES = ['--yes', 'skip the confirmation prompt'] as const
 
 interface Options extends VerbOptions, Pick<RedriveRequest, 'ifDeleted'> {

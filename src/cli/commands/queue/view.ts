@@ -1,7 +1,7 @@
 /** What `millrace queue` prints without `--json`. */
 import type { JobView, QueueView } from '../../../protocol/admin/queue-views.ts'
 import type { QueuePolicy, WorkerName } from '../../../protocol/admin/queues.ts'
-import { showAbout, showAgo, showCount, showDuration, showNumber, showTable } from '../../show.ts'
+import { showAbout, showAgo, showCount, showDuration, showInLine, showNumber, showTable } from '../../show.ts'
 
 const POSITIONS_MAX = 4
 
@@ -42,7 +42,7 @@ export function showQueue(view: QueueView, nowMs: number): string {
     ...[one.start, one.end, ...statuses.map((status) => one[status])].map(showNumber),
   ])
   return [
-    `${queue}\n${facts}`,
+    `${showInLine(queue)}\n${facts}`,
     ...view.problems.map((problem) => `Problem: ${problem}`),
     ...(oldest === undefined ? [] : [`Oldest unfinished job\n${showJob(oldest, nowMs)}`]),
     ...table(['WORKER', 'HOST', 'SEEN', 'ACTIVE', 'LAST JOB'], workers, [3]),

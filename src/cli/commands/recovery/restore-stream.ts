@@ -11,6 +11,7 @@ import { withController } from '../../session.ts'
 import type { Terminal } from '../../terminal.ts'
 import { addVerb, type VerbOptions } from '../verbs.ts'
 import { type Watched, withProgress } from './progress.ts'
+import { showInLine } from '../../show.ts'
 
 type Restored = Exclude<StreamRestore, { state: 'copying' }>
 
@@ -65,7 +66,9 @@ export function addRestoreVerbs(command: Command, terminal: Terminal): void {
           state === 'restored'
             ? `Restored the stream ${stream} from ${from}.`
             : `The stream ${stream} was already restored from ${from}.`,
-          ...movedGroups.map((group) => `Moved the group ${group} back to a position that the backup has.`),
+          ...movedGroups.map(
+            (group) => `Moved the group ${showInLine(group)} back to a position that the backup has.`,
+          ),
           ...(omitted.retention
             ? ['Retention is off, because it could delete the restored events at once.']
             : []),

@@ -4,7 +4,7 @@ import { quoted } from '../../../base/shell.ts'
 import { readFile } from 'node:fs/promises'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { isDatabaseUrl, withoutPassword } from '../../../base/object-store.ts'
-import { textOfFile } from '../../../base/parsing/text.ts'
+import { textOfFile } from '../../../base/parsing/strict-decoder.ts'
 import { GAP_OFFSETS } from '../../../protocol/era.ts'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
 import type { ServerOptions } from '../../../server/server.ts'
@@ -104,7 +104,7 @@ export async function readUsersFile(
   if (!existsSync(path))
     throw new CommandError(Exit.notFound, `Users file ${path} not found. Nothing was changed`)
   const { parseUsers } = await import('../../../access/users.ts')
-  const text = textOfFile(await readFile(path))
+  const text = textOfFile(await readFile(path), { advice: `Save ${path} as UTF-8` })
   parseUsers(text, path)
   return { path, text }
 }

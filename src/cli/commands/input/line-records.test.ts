@@ -1,12 +1,12 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { codecs } from '../../client/codecs.ts'
-import { connect } from '../../client/connect.ts'
-import { rawStream, recordOf } from '../../client/records.ts'
-import { registryCodec } from '../../client/registry/codec.ts'
-import { contextOf, type Store } from '../../client/store.ts'
-import { pack } from '../../protocol/segment/envelope.ts'
-import { type Millrace, withServer } from '../../test-support/harness/command-line.ts'
+import { codecs } from '../../../client/codecs.ts'
+import { connect } from '../../../client/connect.ts'
+import { rawStream, recordOf } from '../../../client/records.ts'
+import { registryCodec } from '../../../client/registry/codec.ts'
+import { contextOf, type Store } from '../../../client/store.ts'
+import { pack } from '../../../protocol/segment/envelope.ts'
+import { type Millrace, withServer } from '../../../test-support/harness/command-line.ts'
 
 async function output(run: Millrace, command: string, input = ''): Promise<string> {
   const { status, stdout, stderr } = await run(command.split(' '), { input })

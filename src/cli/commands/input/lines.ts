@@ -1,6 +1,6 @@
 /** Splits input into lines, as bytes. A line does not include its `\n`, but it does include a carriage return before that. */
-import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
-import { CommandError, Exit } from '../exit.ts'
+import { EVENT_BYTES_MAX } from '../../../protocol/limits.ts'
+import { CommandError, Exit } from '../../exit.ts'
 
 const NEWLINE = 10
 
