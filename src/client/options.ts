@@ -1,5 +1,6 @@
 /** Rejects unknown options at run time, for JavaScript callers and for objects that TypeScript does not check. */
 import { isAbortOf } from '../base/concurrency/waiting.ts'
+import { isDate } from '../base/date.ts'
 import { invalidArgument } from './millrace-error.ts'
 import type { Codec } from './value-types.ts'
 
@@ -63,4 +64,10 @@ export function timeoutMsOf({ timeoutMs = 900_000 }: { readonly timeoutMs?: numb
   if (typeof timeoutMs !== 'number' || !(timeoutMs > 0))
     throw invalidArgument(`timeoutMs must be a positive number or Infinity, not ${timeoutMs}`)
   return timeoutMs
+}
+
+export function checkedTime(date: unknown, what: string): number {
+  const ms = isDate(date) ? date.getTime() : Number.NaN
+  if (!Number.isNaN(ms)) return ms
+  throw invalidArgument(`${what} must be a valid Date, not ${isDate(date) ? 'an invalid one' : typeof date}`)
 }

@@ -17,7 +17,7 @@ import { called, invalidArgument, isMillraceError, MillraceError } from '../erro
 import { parseStreamName } from '../metadata/stream-name.ts'
 import { TailStart } from '../metadata/tail-start.ts'
 import { checkOptions, untilStopped, timeoutMsOf } from '../options.ts'
-import { checkedTime } from '../time/writer-time.ts'
+import { checkedTime } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { type AdminParts, explainOutage, QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'

@@ -1,8 +1,6 @@
 /** Selects events by their own time. */
 import { invalidArgument } from '../errors.ts'
-import { checkOptions } from '../options.ts'
-import { checkedTime } from '../time/writer-time.ts'
-import type { ReadOptions } from './reader.ts'
+import { checkedTime, checkOptions } from '../options.ts'
 
 /** Leaving such an event out would make a total look whole. */
 export const NO_EVENT_TIME =
@@ -14,7 +12,12 @@ export interface EventPeriod {
   readonly endMs: number
 }
 
-export function eventPeriodOf({ eventTime, last }: ReadOptions): EventPeriod | undefined {
+interface Options {
+  readonly eventTime?: { readonly start?: Date | undefined; readonly end?: Date | undefined } | undefined
+  readonly last?: number | undefined
+}
+
+export function eventPeriodOf({ eventTime, last }: Options): EventPeriod | undefined {
   if (eventTime === undefined) return undefined
   checkOptions('eventTime', eventTime, { start: true, end: true })
   if (last !== undefined) throw invalidArgument('read() cannot combine `eventTime` with `last`')

@@ -1,6 +1,5 @@
 /** Tells the controller which event time a writer has reached, for Pravega's watermarks. */
 import { assert } from '../../base/assert.ts'
-import { isDate } from '../../base/date.ts'
 import type { Host, Timer } from '../../base/host.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { anyOf, orAborted, pause } from '../../base/concurrency/waiting.ts'
@@ -9,6 +8,7 @@ import type { ControllerService } from '../../protocol/controller/service.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
 import type { Report } from '../diagnostics.ts'
 import { asMillraceError, invalidArgument, MillraceError } from '../errors.ts'
+import { checkedTime } from '../options.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import { targetOf } from '../metadata/resolve.ts'
 import { tailOf } from '../metadata/cuts.ts'
@@ -176,10 +176,4 @@ export function eventTimeOf<T>(time: (value: T) => Date, stream: string): (value
     }
     return checkedTime(date, what)
   }
-}
-
-export function checkedTime(date: unknown, what: string): number {
-  const ms = isDate(date) ? date.getTime() : Number.NaN
-  if (!Number.isNaN(ms)) return ms
-  throw invalidArgument(`${what} must be a valid Date, not ${isDate(date) ? 'an invalid one' : typeof date}`)
 }

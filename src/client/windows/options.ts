@@ -1,10 +1,9 @@
 /** Checks the options of `group.windows()`. */
 import type { Period } from '../../protocol/steps.ts'
 import { invalidArgument } from '../errors.ts'
-import { checkOptions } from '../options.ts'
+import { checkedTime, checkOptions } from '../options.ts'
 import { PROCESS_OPTIONS } from '../process/process.ts'
 import { exactJson } from '../state/json.ts'
-import { checkedTime } from '../time/writer-time.ts'
 import { PERIOD_MS } from './calendar.ts'
 import { periodOf } from './period.ts'
 import type { AnyWindowsOptions, WindowsOptions } from './types.ts'

@@ -12,7 +12,7 @@ import type { StreamCut } from '../metadata/cuts.ts'
 import type { EventForm } from '../read/events.ts'
 import type { Encoded } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { checkedTime } from '../time/writer-time.ts'
+import { checkedTime } from '../options.ts'
 import {
   DEAD_LETTER_BYTES_MAX,
   encodeHeaders,

@@ -14,7 +14,8 @@ import type { KindGuard } from './kind-guard.ts'
 import type { ValueForm } from '../values.ts'
 import type { Meter, WriterStats } from '../stats.ts'
 import type { Closeable } from '../context.ts'
-import { checkedTime, type WriterTime } from '../time/writer-time.ts'
+import { checkedTime } from '../options.ts'
+import type { WriterTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
 /**
