@@ -118,7 +118,7 @@ test('write: after Ctrl-C it keeps waiting for a server that is slow but connect
       stop: stopping.signal,
       onNote: (text) => (text.includes('Waiting for the server') ? stalled.resolve() : undefined),
     })
-    match(stderr, /Interrupted before the end of the input\. Durable: 2 events\n$/)
+    match(stderr, /Interrupted before the end of the input\. Durable: 2 events\. To continue .* line 2\n$/)
     strictEqual(status, 1)
   }).finally(() => proxy.close())
 })

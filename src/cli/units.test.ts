@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parsePosition, parseSize, parseDuration, parsePositiveInteger } from './units.ts'
+import { parseEventTime, parsePosition, parseSize, parseDuration, parsePositiveInteger } from './units.ts'
 
 test('units: a duration needs a unit', () => {
   strictEqual(parseDuration('250ms'), 250)
@@ -36,4 +36,11 @@ test('units: positive integers start at 1', () => {
   strictEqual(parsePositiveInteger('12'), 12)
   for (const text of ['0', '-1', '1.5', 'x', '', '99999999999999999'])
     throws(() => parsePositiveInteger(text), /positive integer/)
+})
+
+test('units: a plain date is local as a position, and in UTC as an event time', (t) => {
+  t.mock.method(Temporal.Now, 'timeZoneId', () => 'America/New_York')
+  deepStrictEqual(parsePosition('2026-03-01'), new Date('2026-03-01T05:00Z'))
+  deepStrictEqual(parseEventTime('2026-03-01'), new Date('2026-03-01T00:00Z'))
+  deepStrictEqual(parseEventTime('2026-03-01 09:00'), new Date('2026-03-01T14:00Z'))
 })

@@ -33,9 +33,9 @@ export function parsePosition(text: string): Position {
   throw new InvalidArgumentError(`It must be ${POSITIONS}.`)
 }
 
-/** Like a time in `parsePosition`. */
+/** Like a time in `parsePosition`, but a plain date is in UTC, as in imported data. */
 export function parseEventTime(text: string): Date {
-  const ms = readTime(text, LOCAL)
+  const ms = readTime(text, { zoneOf: (kind) => (kind === 'date' ? 'UTC' : LOCAL.zoneOf(kind)) })
   const time = new Date(Number.isNaN(ms) ? Date.now() - readSpan(text) : ms)
   if (!Number.isNaN(time.getTime())) return time
   throw new InvalidArgumentError('It must be a time, such as 2026-12-17T12:00, or 10m for ten minutes ago.')

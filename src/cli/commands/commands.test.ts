@@ -80,7 +80,10 @@ test(
   withServer(async (run) => {
     const failed = await run(['write', 'demo/keys', '--key-field', '2'], { input: 'a 1\nb 2\nc\nd 4\n' })
     strictEqual(failed.status, 1)
-    strictEqual(failed.stderr, 'Line 3 has 1 field, so there is no field 2\nDurable: 2 events\n')
+    strictEqual(
+      failed.stderr,
+      'Line 3 has 1 field, so there is no field 2\nDurable: 2 events. To continue without storing them twice, remove the lines up to and including line 2\n',
+    )
     strictEqual((await run(['read', 'demo/keys'])).stdout, 'a 1\nb 2\n')
   }),
 )
@@ -167,7 +170,7 @@ test(
     })
     const { status, stderr } = await run(['write', 'demo/stop'], { input, stop: stop.signal })
     strictEqual(status, 1)
-    match(stderr, /Interrupted before the end of the input\. Durable: 2 events\n$/)
+    match(stderr, /Interrupted before the end of the input\. Durable: 2 events\. To continue .* line 2\n$/)
     strictEqual((await run(['read', 'demo/stop'])).stdout, '1\n2\n')
   }),
 )
@@ -179,7 +182,7 @@ test(
     const input = Readable.from([Buffer.from('1\n2\nbegun')])
     input.once('close', () => setImmediate(() => stop.abort('SIGINT')))
     const { stderr } = await run(['write', 'demo/stop'], { input, stop: stop.signal })
-    match(stderr, /Durable: 2 events\n$/)
+    match(stderr, /Durable: 2 events\. To continue .* line 2\n$/)
     strictEqual((await run(['read', 'demo/stop'])).stdout, '1\n2\n')
   }),
 )

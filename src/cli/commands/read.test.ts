@@ -44,6 +44,7 @@ test(
     strictEqual(own.stdout + own.stderr, '{"at":"2026-03-01"}\n')
     match((await run(['read', 'a', '--from', start, '--until', end])).stderr, /by arrival.*--event-from/)
     strictEqual((await run(['read', 'a', '--from', 'tail'])).stderr, '')
+    match((await run(['read', 'a', '--event-until', start])).stderr, /No event has an event time in/)
     strictEqual((await run(['read', 'a', '--event-from', '2026-02-30'])).status, 2)
   }),
 )

@@ -6,6 +6,7 @@ import { isMalformed, type RawEvent, type RawKeys, rawStream, recordOf } from '.
 import type { Position } from '../../client/read/positions.ts'
 import type { Reader } from '../../client/read/reader.ts'
 import type { Store } from '../../client/store.ts'
+import type { StreamHandle } from '../../client/stream-handle.ts'
 import { malformedMembers, metadataMembers } from '../../protocol/record-json.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withClientNotes } from '../client-notes.ts'
@@ -29,7 +30,7 @@ It also has its stored "key", "headers" and "time". If no key is stored, --key-f
 A tombstone has "deleted": true and no value. Without --json, it is printed as null.
 
 A time in --from and --until is that of the events' arrival. --event-from and --event-until select by event time, which a
-writer or an import has stored with each event.
+writer or an import has stored with each event. There, a plain date is in UTC, and a time of day without a zone is local.
 
 --match-key reads only the segments that can hold the key. If the stream stores no keys, also pass the --key or
 --key-field that they were written with.
@@ -42,7 +43,7 @@ Examples:
   millrace read demo/orders
   millrace read demo/orders --follow --from tail
   millrace read demo/orders --from 10m
-  millrace read shop/orders --event-from 2026-03-01T00:00Z --event-until 2026-04-01T00:00Z
+  millrace read shop/orders --event-from 2026-03-01 --event-until 2026-04-01
   millrace read demo/orders --last 10 --follow
   millrace read shop/orders --match-key ada --last 1
   millrace read shop/orders --group billing --max 100 --json`
@@ -154,10 +155,8 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
         `Some events have a malformed envelope, first ${malformed}. Only --json shows their bytes`,
       )
     if (left === 0) return
-    if (!hasPrinted && (await rawStream(store, stream, {}).isBeforeCreation(options.until, { signal })))
-      terminal.note(
-        `--from and --until select by arrival, and ${stream} was created later. To select by event time, use --event-from and --event-until`,
-      )
+    if (!hasPrinted && !signal.aborted)
+      await noteEmptyPeriod(terminal, rawStream(store, stream, {}), { ...options, signal })
     // The stream was sealed or deleted. If it was deleted, `info` fails the command.
     if (options.follow === true && !signal.aborted) await handle(store, stream).info()
     else if (options.group !== undefined && !signal.aborted)
@@ -167,6 +166,22 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   } finally {
     await reader.close()
   }
+}
+
+/** The two kinds of time are easy to confuse. */
+async function noteEmptyPeriod(
+  terminal: Terminal,
+  stream: StreamHandle<Uint8Array>,
+  { until, eventFrom, eventUntil, signal }: Options & { readonly signal: AbortSignal },
+): Promise<void> {
+  if (await stream.isBeforeCreation(until, { signal }))
+    terminal.note(
+      `--from and --until select by arrival, and ${stream.name} was created later. To select by event time, use --event-from and --event-until`,
+    )
+  else if ((eventFrom ?? eventUntil) !== undefined)
+    terminal.note(
+      'No event has an event time in that period. Rows that were imported without --time-column have the time of their import',
+    )
 }
 
 /** The library's advice names its own calls. */

@@ -289,12 +289,19 @@ class LineWriter {
       )
   }
 
+  #remedy(): string {
+    if (this.#durable === 0 || this.#terminal.stdin.isTTY === true) return ''
+    if (this.#durable < this.#events)
+      return `. Any of the later ones, up to and including line ${this.#lastLine}, may be stored too. Compare the input with \`millrace read\` before you write them again, or write all of it to a new stream`
+    const rows = this.#settings.csv ? 'keep the header, and remove the rows' : 'remove the lines'
+    const flags = this.#format!.settledFlags
+    const added = flags.length === 0 ? '' : `. Also pass ${flags.join(' ')}`
+    return `. To continue without storing them twice, ${rows} up to and including line ${this.#lastLine}${added}`
+  }
+
   #stopped(cause: unknown): CommandError {
     const least = this.#durable === this.#events ? '' : 'at least '
-    const rows = this.#settings.csv ? 'keep the header, and remove the rows' : 'remove the lines'
-    const remedy = `. To continue without storing them twice, ${rows} up to line ${this.#lastLine}`
-    const canContinue = least === '' && this.#durable > 0 && this.#terminal.stdin.isTTY !== true
-    const state = `Durable: ${least}${showCount(this.#durable, 'event')}${canContinue ? remedy : ''}`
+    const state = `Durable: ${least}${showCount(this.#durable, 'event')}${this.#remedy()}`
     if (cause === undefined)
       return new CommandError(Exit.failed, `Interrupted before the end of the input. ${state}`)
     const { exit, message } = explain(cause)

@@ -7,7 +7,7 @@ import { millrace, withServer } from '../../../test-support/harness/command-line
 import { inDirectory } from '../../../test-support/harness/directories.ts'
 
 /** More than the start of a pipe that is checked. */
-const MANY = `${'x'.repeat(1024 * 1024)},1\n`.repeat(18)
+const MANY = `${'x'.repeat(1024 * 1024)},"1,5"\n`.repeat(18)
 
 function fileOf(directory: string, content: string | Buffer): Readable {
   const path = join(directory, 'input')
@@ -30,7 +30,10 @@ test(
       strictEqual((await run(['read', 'file', '--last', '1'])).stdout, '{"text":"y","n":2}\n')
       const pipe = Readable.from(bad.split(/(?<=\n)/).map((line) => Buffer.from(line)))
       const ofPipe = await run(['write', 'pipe', ...flags], { input: pipe })
-      match(ofPipe.stderr, /Durable: 18 events.*keep the header, and remove the rows up to line 19$/m)
+      match(
+        ofPipe.stderr,
+        /Durable: 18 events.*keep the header, and remove the rows up to and including line 19. Also pass --decimal ,$/m,
+      )
     }),
   ),
 )

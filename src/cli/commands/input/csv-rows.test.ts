@@ -112,7 +112,19 @@ test('write --csv: a skipped title is printed, and a doubtful layout names the f
   const { values, notes } = await imported('Orders of March,\ncustomer,total\nada,5\n')
   deepStrictEqual(values, ['{"customer":"ada","total":"5"}'])
   deepStrictEqual(notes, ['Line 1 is skipped as a title: "Orders of March"'])
+  deepStrictEqual((await imported('Report\nname;city\nAda;Rom\n')).values, ['{"name":"Ada","city":"Rom"}'])
+  deepStrictEqual((await imported('Sales\nregion;2026\nNorth;1\n')).values, ['{"region":"North","2026":"1"}'])
+  deepStrictEqual((await imported('a;b\n1;2\n', { delimiter: ',' })).notes, [
+    'The header has no ",", so it names one column',
+  ])
   for (const [input, message, options, value] of [
+    [
+      'Sales, March\nday,sum\n1,5\n',
+      /Line 2 seems.*--skip-lines 1/,
+      { skipLines: 1 },
+      '{"day":"1","sum":"5"}',
+    ],
+    ['Sales\nada;5\nbob;7\n', /names one column.*--delimiter ','/, { delimiter: ',' }, '{"Sales":"ada;5"}'],
     [
       'Bank\nAccount,12\n\nday,who,sum\n1,ada,5\n',
       /--skip-lines 3\./,
@@ -144,6 +156,11 @@ test('write --csv: a number has one reading, or is refused', async () => {
   deepStrictEqual(await numbersOf("$1,250.00|-$3|1'000"), [1250, -3, 1000])
   await rejects(numbersOf('950|1.250'), /Line 3 .*--decimal \. for 1\.250, or --decimal , for 1250/)
   deepStrictEqual(await numbersOf('950|1.250', ','), [950, 1250])
+  deepStrictEqual(await numbersOf('(12,50)|3,50-|NA|4 EUR|EUR -5'), [-12.5, -3.5, null, 4, -5])
+  await rejects(numbersOf('5 CR'), /Line 2/)
+  deepStrictEqual((await imported('a,n\nx,1.250\n', { numbers: ['n'] })).values, ['{"a":"x","n":1.250}'])
+  for (const cell of ['"3,50"', '01.02.2024'])
+    await rejects(imported(`a,n\n${cell},1.250\n`, { numbers: ['n'] }), /--decimal/)
   await rejects(numbersOf('5 €|5 $'), /Earlier rows have amounts in €/)
   await rejects(numbersOf('1,5|1.5'), /Line 3/)
 })

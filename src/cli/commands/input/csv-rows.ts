@@ -62,6 +62,16 @@ export class CsvRows {
     this.layout = layoutOf({ lines, skipped, delimiter, wanted: [keyColumn, timeColumn, numbers].flat() })
   }
 
+  /** The sign that the cells so far have shown. */
+  get decimal(): Decimal | undefined {
+    const [sign, other] = new Set(this.#numbers.flatMap((column) => column.decimal ?? []))
+    return other === undefined ? sign : undefined
+  }
+
+  get hasOneColumn(): boolean {
+    return this.#columns.length === 1
+  }
+
   newLines(): TextLines {
     return new TextLines({ encoding: this.#options.encoding, lengthMax: EVENT_BYTES_MAX, endsAtReturn: true })
   }
@@ -102,7 +112,7 @@ export class CsvRows {
 
   #takeHeader(header: Row): void {
     const { keyColumn, timeColumn, numbers = [], decimal } = this.#options
-    const { delimiter } = this.layout
+    const { delimiter, prefersPoint = false } = this.layout
     const names = header.fields.map((name) => name.trim())
     const places = Map.groupBy(names.keys(), (nth) => foldedName(names[nth]!))
     // The member gets the flag's spelling, which is the one that the user's programs expect.
@@ -130,7 +140,7 @@ export class CsvRows {
       if (isRepeated && name !== '')
         throw badLine(header.line, `names the column ${quoted(name)} twice. Rename one`)
       seen.add(name)
-      const own = withNumbers.has(nth) ? new NumberColumn(name, { decimal, delimiter }) : undefined
+      const own = withNumbers.has(nth) ? new NumberColumn(name, { decimal, prefersPoint }) : undefined
       return { name, member: `,${JSON.stringify(name)}:`, numbers: own, isRepeated }
     })
     this.#numbers = this.#columns.flatMap((column) => column.numbers ?? [])

@@ -66,8 +66,9 @@ function saved(rows: readonly Row[], random: SimRandom): { chunks: Buffer[]; fla
   const [dateLocale, style, timeFormat] = random.pick(DATES)
   const [numberLocale, decimal] = random.pick(NUMBERS)
   const quotesAll = random.chance(0.3)
-  // Between commas, a column with only numbers like 1.250 has decimal points, as the manual says.
-  const useGrouping = random.chance(0.5) && !(delimiter === ',' && numberLocale === 'de-DE')
+  // With commas and no sign of the locale, a column of numbers like 1.250 has decimal points, as the manual says.
+  const hidesLocale = delimiter === ',' && numberLocale === 'de-DE' && dateLocale !== 'de-DE'
+  const useGrouping = random.chance(0.5) && !hidesLocale
   const lineOf = (cells: readonly string[]): string =>
     cells
       .map((cell) =>

@@ -62,7 +62,19 @@ export class Format {
     const skipped = title
       ? [`Line ${title.line} is skipped as a title: ${quoted(title.fields.join(' ').trim())}`]
       : []
-    return [...skipped, ...this.#times.notes]
+    const { delimiter } = this.#options
+    const isUnused = delimiter !== undefined && this.#rows?.hasOneColumn === true
+    const unused = isUnused ? [`The header has no ${quoted(delimiter)}, so it names one column`] : []
+    return [...skipped, ...unused, ...this.#times.notes]
+  }
+
+  /** The flags that stand for what the rows so far have settled. The rest of the input may be read otherwise without them. */
+  get settledFlags(): string[] {
+    const [decimal, order] = [this.#rows?.decimal, this.#times.order]
+    return [
+      ...(decimal === undefined || this.#options.decimal ? [] : [`--decimal ${decimal}`]),
+      ...(order === undefined || this.#options.timeFormat ? [] : [`--time-format ${order}`]),
+    ]
   }
 
   /** Throws if a cell so far has two readings. Later cells can settle that, so a check calls it only at its end. */

@@ -5,7 +5,11 @@ import { Readings } from './readings.ts'
 export type Decimal = '.' | ','
 
 const INTEGER = /^-?(0|[1-9]\d*)$/
-const CURRENCY = /^([+\u2212-]?)(\p{Sc})\s?|\s?(\p{Sc})$/u
+const MISSING = /^(|n\/?a|null|nan|\\N|\?)$/i
+/** As accountants and banks write a minus. */
+const NEGATIVE = /^\(([^+-]+)\)$|^([^+-]+)-$/
+const SIGN = String.raw`[A-Z]{0,2}\p{Sc}|kr\.?|zł|Kč|Ft|${Intl.supportedValuesOf('currency').join('|')}`
+const CURRENCY = new RegExp(String.raw`^([+\u2212-]?)(${SIGN})\s?|\s?(${SIGN})$`, 'u')
 const SPELLINGS = { '.': spellingOf('\\.', ','), ',': spellingOf(',', '.') }
 
 /** Groups have three digits. In India, all but the last have two. */
@@ -24,25 +28,34 @@ function jsonOf(text: string, decimal: Decimal): string | undefined {
 export class NumberColumn {
   readonly #name: string
   readonly #readings: Readings<Decimal>
-  /** Whether 1.250 is 1.25 unless the column shows otherwise. Between commas it is, except beside whole numbers such as 950. */
+  /** See `Layout`. Beside whole numbers such as 950, it is in doubt again. */
   #prefersPoint: boolean
   #currency: string | undefined
 
-  constructor(name: string, { decimal, delimiter }: { decimal?: Decimal | undefined; delimiter: string }) {
+  constructor(
+    name: string,
+    { decimal, prefersPoint }: { decimal: Decimal | undefined; prefersPoint: boolean },
+  ) {
     this.#name = name
     this.#readings = new Readings(decimal === undefined ? ['.', ','] : [decimal], jsonOf)
-    this.#prefersPoint = delimiter === ','
+    this.#prefersPoint = prefersPoint
+  }
+
+  /** The sign, once the cells have left only one. */
+  get decimal(): Decimal | undefined {
+    return this.#readings.only
   }
 
   /** Returns JSON. */
   read(cell: string, line: number): string {
     const text = cell.trim()
-    if (text === '') return 'null'
     if (INTEGER.test(text)) {
       this.#prefersPoint = false
       return text
     }
-    const [, , before, after] = CURRENCY.exec(text) ?? []
+    if (MISSING.test(text)) return 'null'
+    const signed = text.replace(NEGATIVE, '-$1$2')
+    const [, , before, after] = CURRENCY.exec(signed) ?? []
     const currency = before ?? after
     this.#currency ??= currency
     if (currency !== undefined && currency !== this.#currency)
@@ -51,7 +64,7 @@ export class NumberColumn {
         line,
         `Earlier rows have amounts in ${this.#currency}. Leave the column out of --numbers`,
       )
-    const json = this.#readings.read(currency === undefined ? text : text.replace(CURRENCY, '$1'), line)
+    const json = this.#readings.read(currency === undefined ? signed : signed.replace(CURRENCY, '$1'), line)
     if (json !== undefined) return json
     const example = `-1234${this.#readings.formats[0]}5`
     throw this.#bad(

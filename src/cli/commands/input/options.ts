@@ -72,7 +72,7 @@ function addNames(text: string, before: readonly string[] = []): readonly string
 function parseDelimiter(text: string): string {
   if (text === '' || /["\r\n]/.test(text))
     throw new InvalidArgumentError('It must not be empty, a quote or a line break.')
-  return text === String.raw`\t` ? '\t' : text
+  return /^(\\t|tab)$/i.test(text) ? '\t' : text
 }
 
 function parseCount(text: string): number {

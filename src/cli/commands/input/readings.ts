@@ -15,6 +15,11 @@ export class Readings<Format> {
     this.#read = read
   }
 
+  /** Undefined while several formats fit. */
+  get only(): Format | undefined {
+    return this.formats.length === 1 ? this.formats[0] : undefined
+  }
+
   /** The first cell that had several readings, unless the other cells have left only one format. */
   get doubted(): Cell | undefined {
     return this.formats.length > 1 ? this.#doubted : undefined

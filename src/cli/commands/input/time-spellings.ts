@@ -16,22 +16,27 @@ const NUMBER = /^(\d{1,19})(?:\.(\d+))?$/
 const COMPACT =
   /^((?:19[7-9]|20\d)\d(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01]))((?:[01]\d|2[0-3])(?:[0-5]\d){0,2})?$/
 const WEEKDAY = /^(mon|tue|wed|thu|fri|sat|sun)[a-z]*,?\s/i
+const EAST_ASIAN = /^(\d{4})[年년] ?(\d\d?)[月월] ?(\d\d?)[日일]/
 const PART = String.raw`(\d{1,4}|[a-z]{3,9})`
-const CLOCK = String.raw`(?:,?\s+|T|:)(\d\d?)(:\d\d(?::\d\d(?:[.,]\d+)?)?)(?:\s?([ap])m)?(.*)`
+const CLOCK = String.raw`(?:,?\s+|T|:)(\d\d?)(:\d\d(?::\d\d(?:[.,]\d+)?)?)(?:\s?([ap])\.?m\.?)?(.*)`
 const DATE_AND_TIME = new RegExp(
-  String.raw`^${PART}([-/.,\s]{1,2})${PART}[-/.,\s]{1,2}(\d{1,4})(?:${CLOCK})?$`,
+  String.raw`^${PART}([-/.,\s]{1,2})${PART}[-/.,\s]{1,2}(\d{1,4})\.?(?:${CLOCK})?$`,
   'i',
 )
 
 /** Undefined if the text does not have this order. `given` is `--time-format`. Other spellings are returned as they are. */
 export function isoOf(text: string, order: Order, given: TimeFormat | undefined): string | undefined {
   if (NUMBER.test(text)) return isoOfNumber(text, given)
-  const found = DATE_AND_TIME.exec(text.replace(WEEKDAY, ''))
+  const found = DATE_AND_TIME.exec(text.replace(WEEKDAY, '').replace(EAST_ASIAN, '$1-$2-$3'))
   if (found === null) return text
   const [, first = '', separator, second = '', third = '', hour, minutes, half, zone] = found
   const parts = [first, second, third]
   // No country puts the month first between points.
-  const date = dateOf(parts, ownOrderOf(parts) ?? (separator === '.' && given === undefined ? 'dmy' : order))
+  const usual = separator === '.' && given === undefined ? 'dmy' : undefined
+  const own = ownOrderOf(parts)
+  const date = dateOf(parts, own ?? usual ?? order)
+  // Some put a year of two digits first, which then reads as a day.
+  if (own === undefined && usual && third.length === 2 && isFarAhead(date)) return undefined
   if (date === undefined || hour === undefined) return date
   if (half === undefined) return `${date}T${hour}${minutes}${zone}`
   if (Number(hour) > 12) return undefined
@@ -45,7 +50,7 @@ function ownOrderOf([first, second]: readonly string[]): Order | undefined {
 }
 
 function dateOf(parts: readonly string[], order: Order): string | undefined {
-  const [year, month, day] = [...'ymd'].map((letter) => parts[order.indexOf(letter)]!) as [
+  const [year, month, day] = ['y', 'm', 'd'].map((letter) => parts[order.indexOf(letter)]!) as [
     string,
     string,
     string,
@@ -65,7 +70,7 @@ function isoOfNumber(text: string, given: TimeFormat | undefined): string | unde
     return /^\d{8}$/.test(text)
       ? dateOf([text.slice(0, 2), text.slice(2, 4), text.slice(4)], given)
       : undefined
-  const [, day, clock] = COMPACT.exec(text) ?? []
+  const [, day, clock] = COMPACT.exec(given === 'ymd' && text.length === 6 ? `20${text}` : text) ?? []
   // A day with its hour has as many digits as seconds have.
   if (given === undefined && clock?.length === 2) return undefined
   if (given === 'ymd' || (given === undefined && day !== undefined))
@@ -74,5 +79,11 @@ function isoOfNumber(text: string, given: TimeFormat | undefined): string | unde
   if (usual === undefined) return undefined
   const end = digits.length + UNITS.milliseconds - usual
   const ms = Number((digits + fraction).padEnd(end, '0').slice(0, Math.max(0, end)))
-  return ms < YEAR_2100_MS ? new Date(ms).toISOString() : undefined
+  const iso = ms < YEAR_2100_MS ? new Date(ms).toISOString() : undefined
+  // 2603011230 is more likely a time in March 2026 than one in 2052.
+  return given === undefined && usual === UNITS.seconds && isFarAhead(iso) ? undefined : iso
+}
+
+function isFarAhead(iso: string | undefined): boolean {
+  return Number(iso?.slice(0, 4)) > new Date().getUTCFullYear() + 1
 }

@@ -21,6 +21,10 @@ test('--time-column: spellings with one reading need no format', async () => {
     '2026-03-25T13:00:00+01:00[Europe/Berlin]',
     '2026/03/25 12:00',
     '25.03.2026 12:00',
+    '25.03.26 12:00',
+    '2026. 03. 25. 12:00',
+    '2026年3月25日 12:00',
+    '3/25/2026 12:00 p.m.',
     '25/03/2026 12:00',
     '3/25/2026 12:00 PM',
     'Wed, 25 Mar 2026 12:00:00 GMT',
@@ -40,7 +44,10 @@ test('--time-column: a later row or the flag settles the order of dates and the 
   )
   deepStrictEqual((await column(['01/03/2026'], { timeFormat: 'dmy' })).times, [march])
   await rejects(column(['25/03/2026', '03/25/2026']), /Line 3 .*day first/)
-  for (const cell of ['46082', '2026030112', '946684800000']) await rejects(column([cell]), /--time-format/)
+  await rejects(column(['46082']), /format the column as dates/)
+  deepStrictEqual((await column(['260301'], { timeFormat: 'ymd' })).times, [march])
+  for (const cell of ['2026030112', '946684800000', '3912311230', '25.03.69', '03.25.2026'])
+    await rejects(column([cell]), /--time-format/)
   deepStrictEqual((await column(['946684800'], { timeFormat: 'seconds' })).times, [
     '2000-01-01T00:00:00.000Z',
   ])

@@ -31,6 +31,11 @@ export class ImportedTimes {
     this.#zones = { date: timeZone ?? 'UTC', time: timeZone ?? LOCAL.zoneOf('time')! }
   }
 
+  /** The order of dates, once the cells have left only one. */
+  get order(): Order | undefined {
+    return this.#readings.only
+  }
+
   /** For a cell of the time column. Returns milliseconds since 1970. */
   read(cell: string, line: number): number {
     const text = cell.trim()
@@ -38,19 +43,21 @@ export class ImportedTimes {
     const ms = iso === undefined ? Number.NaN : this.readIso(iso, line)
     if (ms >= 0) return ms
     if (ms < 0) throw this.#bad(text, line, "An event's time cannot be before 1970")
-    if (/^[\d.]+$/.test(text) && !/\..*\./.test(text))
-      throw this.#bad(
-        text,
-        line,
-        `If it is a time, name its unit or order with --time-format: ${TIME_FORMATS.join(', ')}`,
-      )
-    const [order, other] = this.#readings.formats
-    const advice = other === undefined ? `The column's dates have the ${ORDER_NAMES[order!]}. ` : ''
-    throw this.#bad(
-      text,
-      line,
-      `${advice}Write a day that exists, such as 2026-12-17 or 2026-12-17T12:00:00Z`,
-    )
+    throw this.#bad(text, line, this.#adviceOn(text))
+  }
+
+  #adviceOn(text: string): string {
+    const { timeFormat } = this.#options
+    const example = 'Write a day that exists, in a form such as 2026-12-17 or 2026-12-17T12:00:00Z'
+    if (text === '') return 'Give the row a time, or remove it'
+    if (/^\d{5}([.,]\d+)?$/.test(text))
+      return "If it is a spreadsheet's number of a day, format the column as dates, and save the file again"
+    if (timeFormat !== undefined) return `It does not fit --time-format ${timeFormat}. ${example}`
+    if (/^\d+(\.\d+)?$/.test(text))
+      return `If it is a time, name its unit or order with --time-format: ${TIME_FORMATS.join(', ')}`
+    if (this.order !== undefined) return `The column's dates have the ${ORDER_NAMES[this.order]}. ${example}`
+    const hasPoints = /^\d\d?\.\d\d?\./.test(text)
+    return hasPoints ? `${example}. If the day is not first, pass --time-format mdy or ymd` : example
   }
 
   /** NaN if it is no time in ISO 8601. */
