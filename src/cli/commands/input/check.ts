@@ -40,7 +40,7 @@ export async function checkInput(
   const format = new Format(options, { parser, times, head: source.head })
   let events = 0
   await eachRecord(
-    format.newPass(),
+    format.newPass({ checksOnly: true }),
     isWhole ? { chunks: source.all(), isWhole } : source.head,
     () => void events++,
   )

@@ -10,6 +10,8 @@ export interface Row {
   readonly fields: readonly string[]
   /** The line on which it begins. */
   readonly line: number
+  /** In characters. */
+  readonly length: number
 }
 
 export class CsvFields {
@@ -43,7 +45,9 @@ export class CsvFields {
       return undefined
     }
     const fields = this.#fields
-    return fields.some((field) => field.trim() !== '') ? { fields, line: this.#line } : undefined
+    return fields.some((field) => field.trim() !== '')
+      ? { fields, line: this.#line, length: this.#length }
+      : undefined
   }
 
   /** Throws inside a row. */

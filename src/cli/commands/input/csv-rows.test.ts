@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Millrace, withServer } from '../../../test-support/harness/command-line.ts'
+import { type Millrace, millrace, withServer } from '../../../test-support/harness/command-line.ts'
 import { imported } from '../../../test-support/harness/imports.ts'
 
 async function linesOf(run: Millrace, ...args: string[]): Promise<string[]> {
@@ -163,6 +163,12 @@ test('write --csv: a number has one reading, or is refused', async () => {
     await rejects(imported(`a,n\n${cell},1.250\n`, { numbers: ['n'] }), /--decimal/)
   await rejects(numbersOf('5 €|5 $'), /Earlier rows have amounts in €/)
   await rejects(numbersOf('1,5|1.5'), /Line 3/)
+})
+
+test('write --check: finds a row that only JSON makes too large', async () => {
+  const input = `a,b\n${'x,y\n'.repeat(9)}x,${'\u0001'.repeat(1_500_000)}\n`
+  const { stdout, stderr } = await millrace(['write', 's', '--csv', '--check'], { input })
+  ok(stdout === '' && stderr.startsWith('Line 11 gives an event of 9000016 bytes'), stderr)
 })
 
 test('write --csv: 20,000 columns are read like few', async () => {

@@ -12,6 +12,9 @@ import type { ImportedTimes, TimeOptions } from './times.ts'
 
 /** What is searched for the header: so many lines, or a few long ones. */
 const SAMPLE = { lines: 100, length: 256 * 1024, linesMin: 3 }
+/** The bytes that JSON can take for a character. */
+const JSON_GROWTH_MAX = 6
+const NO_VALUE = Buffer.alloc(0)
 const SHOWN_HEADER_LENGTH = 120
 
 export interface CsvOptions extends TimeOptions {
@@ -46,6 +49,8 @@ export class CsvRows {
   #timeAt = -1
   /** The header has a space after each delimiter. */
   #isSpaced = false
+  /** A row of this length cannot exceed the limit for an event. */
+  #safeLength = 0
   /** The fields of each row. */
   #width: number | undefined
 
@@ -76,15 +81,20 @@ export class CsvRows {
     return new TextLines({ encoding: this.#options.encoding, lengthMax: EVENT_BYTES_MAX, endsAtReturn: true })
   }
 
-  /** Begins a pass. `take` returns a record when the line that it gets completes one. */
-  newPass(lines: TextLines): { take(text: string): CsvRecord | undefined; end(): void } {
+  /** Begins a pass. `take` returns a record when the line that it gets completes one. Without `needsValues`, only a value that may be too large is built. */
+  newPass(
+    lines: TextLines,
+    needsValues: boolean,
+  ): { take(text: string): CsvRecord | undefined; end(): void } {
     const fields = new CsvFields(this.layout.delimiter)
     const take = (text: string): CsvRecord | undefined => {
       const row =
         lines.number > this.layout.skipLines ? fields.add(text, lines.ending, lines.number) : undefined
       if (row === undefined) return undefined
       if (this.#header === undefined) this.#takeHeader(row)
-      return row.line === this.#header!.line ? undefined : this.#recordOf(row)
+      return row.line === this.#header!.line
+        ? undefined
+        : this.#recordOf(row, needsValues || row.length > this.#safeLength)
     }
     return { take, end: () => fields.end() }
   }
@@ -145,10 +155,12 @@ export class CsvRows {
     })
     this.#numbers = this.#columns.flatMap((column) => column.numbers ?? [])
     this.#isSpaced = names.length > 1 && header.fields.slice(1).every((name) => name.startsWith(' '))
+    this.#safeLength =
+      EVENT_BYTES_MAX / JSON_GROWTH_MAX - this.#columns.reduce((sum, { member }) => sum + member.length, 0)
     this.#header = header
   }
 
-  #recordOf(row: Row): CsvRecord {
+  #recordOf(row: Row, needsValue: boolean): CsvRecord {
     const { line } = row
     const fields = this.#isSpaced ? row.fields.map((field) => field.trimStart()) : row.fields
     this.#checkShape(row)
@@ -160,6 +172,7 @@ export class CsvRows {
       if (name === '' && field === '') continue
       if (isRepeated)
         throw badLine(line, `has a value in column ${nth + 1}, which has no name. Name it in the header`)
+      if (!needsValue && numbers === undefined && nth !== this.#keyAt) continue
       const json = numbers === undefined ? JSON.stringify(field) : numbers.read(field, line)
       if (nth === this.#keyAt) key = numbers === undefined ? field : (textAt(Buffer.from(json), []) ?? '')
       members += member + json
@@ -167,7 +180,7 @@ export class CsvRows {
     if (this.#keyAt >= 0 && !key)
       throw badLine(line, `has no key in the column ${quoted(this.#options.keyColumn!)}`)
     const timestamp = this.#timeAt < 0 ? -1 : this.#times.read(fields[this.#timeAt] ?? '', line)
-    return { key, timestamp, value: Buffer.from(`{${members.slice(1)}}`) }
+    return { key, timestamp, value: needsValue ? Buffer.from(`{${members.slice(1)}}`) : NO_VALUE }
   }
 
   #checkShape({ fields, line }: Row): void {

@@ -83,12 +83,13 @@ export class Format {
     this.#times.settle()
   }
 
-  newPass(): Pass {
+  /** With `checksOnly`, the records may lack their values. */
+  newPass({ checksOnly = false }: { readonly checksOnly?: boolean } = {}): Pass {
     const { encoding, records, encode, key } = this.#options
     const parser = this.#parser
     if (this.#rows !== undefined) {
       const lines = this.#rows.newLines()
-      const { take, end } = this.#rows.newPass(lines)
+      const { take, end } = this.#rows.newPass(lines, !checksOnly || encode === true)
       return passOf(lines, end, (text) => {
         const row = take(text)
         return row && parser.ofRow(row, lines.number)
