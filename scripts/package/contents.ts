@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { deadLinks } from '../links.ts'
 
 /** A little more than the package has, unpacked. It must stay below 8 MB. */
-const BYTES_MAX = 7_800_000
+const BYTES_MAX = 7_850_000
 const TYPE_BYTES_MAX = 270_000
 
 /** Files that must not be published. With the last, the package would take itself for a checkout. */
