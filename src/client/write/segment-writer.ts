@@ -22,7 +22,6 @@ import type { Location, Locations } from '../wire/locations.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
 import { connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
-import { isKeyOfGuarantee } from '../../protocol/wire/pooling-advice.ts'
 import type { SlabPool } from '../wire/slabs.ts'
 import type { Listener, Reply, StoreConnection } from '../wire/store-connection.ts'
 import type { StorePool } from '../wire/store-pool.ts'
@@ -31,8 +30,6 @@ import type { StorePool } from '../wire/store-pool.ts'
 const WINDOW_BYTES = 8 * 1024 * 1024
 /** With this many batches in flight, a small one waits and grows. */
 const SMALL_BATCHES_MAX = 3
-/** For a guaranteed stream it waits only this long. A later acknowledgement would lower the rate of some 10 s. */
-const GUARANTEED_WAIT_MS = 15
 /** A batch up to this size bypasses congestion control if its segment has nothing else in flight. */
 const PROMPT_BYTES_MAX = 64 * 1024
 
@@ -261,7 +258,6 @@ class Session implements Listener {
   #proven = false
   #bytesInFlight = 0
   #beganMs = 0
-  #sentMs = 0
   readonly #onWritable = (): void => this.sendOn()
 
   constructor(parts: SessionParts) {
@@ -288,8 +284,7 @@ class Session implements Listener {
     this.#keepAlive(queue.events > 0)
     for (let next = queue.peek(); next !== undefined; next = queue.peek()) {
       const inFlight = queue.batchesInFlight
-      const isSmall = next.growing && next.bytes < BATCH_BYTES_FULL
-      if (inFlight >= SMALL_BATCHES_MAX && isSmall && !this.#isGuaranteeDue()) return
+      if (inFlight >= SMALL_BATCHES_MAX && next.growing && next.bytes < BATCH_BYTES_FULL) return
       if (inFlight > 0 && (!this.#proven || this.#bytesInFlight + next.bytes > WINDOW_BYTES)) return
       // Small batches go first. On a slow link they would otherwise wait behind other segments' bulk data.
       const isBulk = inFlight > 0 || next.bytes > PROMPT_BYTES_MAX
@@ -308,18 +303,12 @@ class Session implements Listener {
     this.#parts.onEnd(end)
   }
 
-  #isGuaranteeDue(): boolean {
-    const { clock, connectionKey } = this.#parts
-    return isKeyOfGuarantee(connectionKey) && clock.monotonicMs() - this.#sentMs >= GUARANTEED_WAIT_MS
-  }
-
   #send(isBulk: boolean): void {
     const { connection, queue, writerId, clock } = this.#parts
     assert(this.#requestId !== undefined, 'Appends follow the setup')
     const batch = queue.send()
     const { eventCount, lastEventNumber } = batch
-    this.#sentMs = clock.monotonicMs()
-    batch.sentMs = this.#sentMs
+    batch.sentMs = clock.monotonicMs()
     this.#addInFlight(batch.bytes)
     connection.sendAppend(
       { writerId, eventCount, lastEventNumber, requestId: this.#requestId },

@@ -16,10 +16,6 @@ export function poolingAdvice(segment: string, key: string): PoolingAdvice {
   return { kind: 'wrong-host', requestId: NO_REQUEST, segment, correctHost: key, serverStackTrace: '' }
 }
 
-export function isKeyOfGuarantee(key: string): boolean {
-  return key.includes('/')
-}
-
 /** Undefined for any other message. */
 export function asPoolingAdvice(message: AnyMessage): PoolingAdvice | undefined {
   return message.kind === 'wrong-host' && message.requestId === NO_REQUEST ? message : undefined

@@ -122,24 +122,6 @@ test('guarantees: a write does not wait for the upload of earlier ones before it
   })
 })
 
-test('guarantees: a small write does not wait in its client for earlier ones', async () => {
-  await simulate(1, async (world) => {
-    const { cluster, loads, send } = await contend(world, { capacity: 100_000, uploadMs: 130 })
-    cluster.bucket.conditions.delayMs = 1
-    for (let nth = 0; nth < 3; nth++) await send(Buffer.alloc(100))
-    let longestMs = 0
-    const timed: Send = async (event) => {
-      const startMs = world.nowMs
-      await send(event)
-      longestMs = Math.max(longestMs, world.nowMs - startMs)
-    }
-    const writer = loads.steady(timed, 5000, 100)
-    await loads.run(3000)
-    await writer.stop()
-    ok(longestMs < 160, `It took ${longestMs} ms`)
-  })
-})
-
 test('guarantees: a node that has had no guaranteed write starts no wave of chunks, so it is ready for one', async () => {
   await simulate(1, async (world) => {
     const setup = { capacity: 200_000, segments: 4, archive: { chunkBytes: MIB } }
