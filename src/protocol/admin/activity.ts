@@ -41,6 +41,8 @@ export interface Activity {
   readonly intervalMs: number
   /** The most severe first. Empty if all is well. */
   readonly problems: readonly Problem[]
+  /** How many more there are, if any. A query for one stream or group gets all of its own. */
+  readonly omittedProblems?: number | undefined
   /** Absent unless the caller may read the server's metrics. */
   readonly totals?: Totals | undefined
   /**

@@ -109,12 +109,12 @@ export class Listing {
 
   /**
    * Without `viewer`, everything is visible. The problems are those of streams, mirrors, queues and groups, whatever
-   * the filters. Those of the stream or group that the query names come first.
+   * the filters. Those of the stream or group that the query names are all included.
    */
   async select(
     query: ActivityQuery,
     viewer: Viewer | undefined,
-  ): Promise<Pick<Activity, 'streams' | 'groups' | 'problems'>> {
+  ): Promise<Pick<Activity, 'streams' | 'groups' | 'problems' | 'omittedProblems'>> {
     const { scope, stream, group, sort = 'written', groupSort = 'lag', limit = 20, offset = 0 } = query
     const maySee = (resource: string | undefined): boolean =>
       viewer === undefined || (resource !== undefined && viewer.identity.permissionOn(resource) !== undefined)
@@ -157,32 +157,36 @@ export class Listing {
       (row) =>
         matches(row) && (stream === undefined || (row.streams.includes(stream) && maySeeStream(stream))),
     )
-    const troubled = new Set([...(group === undefined ? [] : named), ...groups].filter((row) => row.problems))
-    const unscaled = new Set([stream ?? '', ...this.#scalingProblems.keys()])
+    const kinds = [
+      [...this.#scalingProblems]
+        .filter(([one]) => maySeeStream(one))
+        .flatMap(([, found]) => problemsOfStream(found[0]!, found, viewer?.identity)),
+      this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
+      problemsOfQueues(
+        this.#stuckJobs.filter(
+          (one) => maySee(one.resource) && maySee(streamResource(one.scope, one.stream)),
+        ),
+      ),
+      groups.flatMap(({ type, name, problems = [] }) =>
+        problems
+          .filter((one) => one.stream === undefined || maySeeStream(one.stream))
+          .map((one) => (maySeeFeeder(one) ? one : problemOfFeeder(name, { code: one.code })))
+          .map((one) => ({ ...one, group: { type, name } })),
+      ),
+      // The advice to add readers would be wrong for a group whose cause is known.
+      groups.flatMap((row) => (row.problems ? [] : (problemOfGroup(row, this.#peakRate(row)) ?? []))),
+    ]
+    const isOwn = (problem: Problem): boolean =>
+      (group !== undefined && named.some((row) => row.name === problem.group?.name)) ||
+      (stream !== undefined && storedName(problem.stream ?? problem.mirror ?? '') === stream)
+    const problems = kinds.flatMap((all) => {
+      const own = all.filter(isOwn)
+      return [...own, ...all.filter((one) => !isOwn(one))].slice(0, Math.max(PROBLEMS_MAX, own.length))
+    })
+    const omittedProblems = kinds.flat().length - problems.length
     return {
-      problems: [
-        [...unscaled]
-          .filter((one) => this.#scalingProblems.has(one) && maySeeStream(one))
-          .slice(0, PROBLEMS_MAX)
-          .map((one) => this.#scalingProblems.get(one)!)
-          .flatMap((found) => problemsOfStream(found[0]!, found, viewer?.identity)),
-        this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
-        problemsOfQueues(
-          this.#stuckJobs.filter(
-            (one) => maySee(one.resource) && maySee(streamResource(one.scope, one.stream)),
-          ),
-        ),
-        [...troubled].slice(0, PROBLEMS_MAX).flatMap(({ type, name, problems = [] }) =>
-          problems
-            .filter((one) => one.stream === undefined || maySeeStream(one.stream))
-            .map((one) => (maySeeFeeder(one) ? one : problemOfFeeder(name, { code: one.code })))
-            .map((one) => ({ ...one, group: { type, name } })),
-        ),
-        // The advice to add readers would be wrong for a group whose cause is known.
-        groups.flatMap((row): Problem[] | Problem =>
-          troubled.has(row) ? [] : (problemOfGroup(row, this.#peakRate(row)) ?? []),
-        ),
-      ].flatMap((some) => some.slice(0, PROBLEMS_MAX)),
+      problems,
+      ...(omittedProblems > 0 && { omittedProblems }),
       streams: {
         total: someStreams.length,
         items: someStreams.slice(offset, offset + limit).map((row) => this.#withTimes(row)),

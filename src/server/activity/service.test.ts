@@ -229,6 +229,11 @@ test(
       problems.map(({ summary }) => summary),
       ['The group shop/stopped has no reader, and is 76 events behind.'],
     )
+    const groups = ['a', 'b', 'c', 'd', 'e', 'f', 'g'].map((id) => group(id, 76, 4000))
+    const many = await Listing.of(world.node('console').host.clock, [{ ...lists, groups }], undefined)
+    const [all, last] = [await many.select({}, undefined), await many.select({ group: 'shop/g' }, undefined)]
+    deepStrictEqual([all.problems.length, all.omittedProblems], [5, 2])
+    deepStrictEqual([last.problems[0]!.group!.name, last.omittedProblems], ['shop/g', 2])
   }),
 )
 

@@ -93,15 +93,16 @@ export class ActivityService {
       isOperator(viewer) ? this.#vitals.get(nowMs) : undefined,
       this.failingTasks(viewer),
     ])
-    const { problems, ...lists } = await listing.select(query, viewer)
-    const ofTasks = tasks
-      .filter(
-        ({ name, subject }) => name !== 'mirroring' || !problems.some(({ mirror }) => mirror === subject),
-      )
+    const { problems, omittedProblems: omittedOfLists = 0, ...lists } = await listing.select(query, viewer)
+    const unreported = tasks.filter(
+      ({ name, subject }) => name !== 'mirroring' || !problems.some(({ mirror }) => mirror === subject),
+    )
+    const ofTasks = unreported
       .filter(
         ({ subject }, nth) => nth < TASK_PROBLEMS_MAX || (subject !== undefined && subject === query.stream),
       )
       .map((task) => problemOfTask(task, nowMs))
+    const omittedProblems = omittedOfLists + unreported.length - ofTasks.length
     const listed = lists.streams
     const streams = listing.isPartial
       ? await this.#promptly(LOOKUP_MS_MAX, listed, (signal) =>
@@ -120,6 +121,7 @@ export class ActivityService {
       problems: [...(vitals?.problems ?? []), ...problems, ...ofTasks]
         .map(writtenProblem)
         .toSorted(bySeverity),
+      ...(omittedProblems > 0 && { omittedProblems }),
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,

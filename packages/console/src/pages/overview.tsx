@@ -39,11 +39,16 @@ export function OverviewPage() {
   return (
     <Page title="Overview">
       <Loaded query={activity}>
-        {({ problems, totals, history, streams, groups, intervalMs }) => (
+        {({ problems, omittedProblems, totals, history, streams, groups, intervalMs }) => (
           <>
             {problems.map((problem, index) => (
               <ProblemNotice key={index} problem={problem} />
             ))}
+            {omittedProblems !== undefined && (
+              <Notice tone="warning" title={`${format.plural(omittedProblems, 'more problem')}.`}>
+                The page of each stream, group, queue and mirror has its own.
+              </Notice>
+            )}
             {problems.length === 0 && !activity.isError && (
               <Notice tone="good" title={totals ? 'All is well.' : 'All is well with what you may see.'} />
             )}

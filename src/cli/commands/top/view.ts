@@ -113,6 +113,8 @@ function problems({ activity, failure }: Status, rows: number): Line[] {
   if (activity.problems.length === 0) return [{ text: 'No problems.', style: 'green' }]
   const shown = activity.problems.slice(0, Math.max(1, Math.floor(rows / 2)))
   const hidden = activity.problems.length - shown.length
+  const omitted = activity.omittedProblems ?? 0
+  const advice = hidden === 0 ? '' : ` Use --once to list ${omitted === 0 ? 'all' : 'more'}.`
   return [
     ...shown.flatMap(({ severity, node, summary: what, remedy }): Line[] => [
       {
@@ -121,7 +123,7 @@ function problems({ activity, failure }: Status, rows: number): Line[] {
       },
       { text: `  ${remedy}`, style: 'dim' },
     ]),
-    ...(hidden === 0 ? [] : [{ text: `${showCount(hidden, 'more problem')}. Use --once to list all.` }]),
+    ...(hidden + omitted === 0 ? [] : [{ text: `${showCount(hidden + omitted, 'more problem')}.${advice}` }]),
   ]
 }
 

@@ -79,6 +79,10 @@ const ACTIVITY = object(
       description:
         'One sample per 2 seconds, for up to 5 minutes. A time is left out if the share of a node is unknown',
     },
+    omittedProblems: {
+      type: 'integer',
+      description: 'How many more problems there are. A query for one stream or group gets all of its own',
+    },
     isPartial: {
       type: 'boolean',
       description:
@@ -125,7 +129,7 @@ const ACTIVITY = object(
       ),
     ),
   },
-  ['totals', 'isPartial'],
+  ['totals', 'omittedProblems', 'isPartial'],
 )
 
 export function activityRoutes(app: Router, { monitoring }: RouteContext): void {
