@@ -32,6 +32,29 @@ export async function enter(tab: Tab, route: string, ...texts: (string | RegExp)
   await tab.see('ada', ...texts)
 }
 
+/** Submits the dialog twice. While the first request runs, the dialog cannot be closed. */
+async function writeWithLostResponse(tab: Tab): Promise<void> {
+  await tab.page.evaluate(`{
+    const send = fetch
+    window.fetch = async (url, request) => {
+      const response = await send(url, request)
+      if (request?.method !== 'POST' || !url.includes('/events')) return response
+      window.fetch = send
+      await new Promise((resolve) => (window.loseResponse = resolve))
+      throw new TypeError('The response is lost')
+    }
+  }`)
+  await tab.click('Write')
+  await tab.page.locator('dialog[closedby=none] button:disabled:text("Cancel")').waitFor()
+  await tab.page.evaluate(`(async () => {
+    while (!window.loseResponse) await new Promise((resolve) => setTimeout(resolve, 10))
+    loseResponse()
+    delete window.loseResponse
+  })()`)
+  await tab.page.getByRole('dialog').getByText('The server does not answer.').waitFor()
+  await tab.submit('Write')
+}
+
 export const SHORT: Cases = {
   async 'pages: each shows the live store'({ tab }) {
     await enter(tab, '', 'Busiest streams', 'shop/billing', /^[1-9][\d.]*\/s$/)
@@ -151,8 +174,8 @@ export const LONG: Cases = {
       await stream.remove('user-0')
       await tab.click('Events', 'link')
       await tab.click('Write an event')
-      await tab.fill({ Key: 'ada', Headers: 'trace: 7' })
-      await tab.submit('Write')
+      await tab.fill({ Key: 'ada', Headers: 'trace=7' })
+      await writeWithLostResponse(tab)
       await tab.see('trace=7', 'Tombstone')
       equal(await tab.page.getByRole('button', { name: 'Scale' }).count(), kind === 'Topic' ? 0 : 1)
       for (const [by, text, count] of [

@@ -7,11 +7,13 @@ import { Notice } from './layout.tsx'
 interface DialogProps {
   title: string
   onClose(): void
+  /** Escape does not close it. */
+  isBusy?: boolean
   children: ReactNode
 }
 
 /** A modal dialog, which is open while it is rendered. */
-export function Dialog({ title, onClose, children }: DialogProps) {
+export function Dialog({ title, onClose, isBusy, children }: DialogProps) {
   const ref = useRef<HTMLDialogElement>(null)
   const id = useId()
   useLayoutEffect(() => {
@@ -21,14 +23,14 @@ export function Dialog({ title, onClose, children }: DialogProps) {
     return () => dialog.close()
   }, [])
   return (
-    <dialog ref={ref} aria-labelledby={id} onClose={onClose}>
+    <dialog ref={ref} aria-labelledby={id} closedby={isBusy ? 'none' : 'closerequest'} onClose={onClose}>
       <h2 id={id}>{title}</h2>
       {children}
     </dialog>
   )
 }
 
-interface ActionDialogProps extends Omit<DialogProps, 'children'> {
+interface ActionDialogProps extends Omit<DialogProps, 'children' | 'isBusy'> {
   /** The label of the button that calls `run`. */
   action: string
   danger?: boolean
@@ -57,7 +59,7 @@ export function ActionDialog(props: ActionDialogProps) {
     },
   })
   return (
-    <Dialog title={title} onClose={onClose}>
+    <Dialog title={title} isBusy={isPending} onClose={onClose}>
       <form
         className="stack"
         onSubmit={(event) => {
@@ -79,7 +81,10 @@ export function ActionDialog(props: ActionDialogProps) {
         )}
         {error && <Notice tone="bad">{error.message}</Notice>}
         <footer>
-          <Button onClick={onClose}>Cancel</Button>
+          {/* The server would go on with the action. */}
+          <Button disabled={isPending} onClick={onClose}>
+            Cancel
+          </Button>
           <Button
             type="submit"
             kind={danger ? 'danger' : 'primary'}
@@ -119,9 +124,18 @@ export function Opener({ label, kind, onOpen, children }: OpenerProps) {
   )
 }
 
-/** Shows a sentence for a few seconds, and announces it to screen readers. */
+/** Shows a report, and announces it to screen readers. One sentence stays for a few seconds, and more until they are dismissed. */
 export function toast(text: string): void {
   const line = Object.assign(document.createElement('p'), { textContent: text })
+  const onclick = () => line.remove()
   document.getElementById('toasts')?.replaceChildren(line)
-  setTimeout(() => line.remove(), 4000)
+  if (!text.includes('. ')) return void setTimeout(onclick, 4000)
+  line.append(
+    ' ',
+    Object.assign(document.createElement('button'), {
+      className: 'button plain',
+      textContent: 'Dismiss',
+      onclick,
+    }),
+  )
 }

@@ -1,4 +1,4 @@
-import { useState } from 'react'
+import { useMemo, useState } from 'react'
 import { call } from '../../api/http.ts'
 import type { StreamInfo } from '../../api/types.ts'
 import { ActionDialog, Field, format } from '../../ui/index.ts'
@@ -8,16 +8,22 @@ export function WriteDialog({ stream: { name, policy }, onClose }: { stream: Str
   const [key, setKey] = useState('')
   const [lines, setLines] = useState('')
   const [value, setValue] = useState('{"test": true}')
+  // Pressing Write again after a lost response stores nothing twice.
+  const idempotencyKey = useMemo(
+    () => crypto.getRandomValues(new Uint32Array(4)).join('-'),
+    [key, lines, value],
+  )
   const run = async () => {
     const headers = lines
       .split('\n')
       .filter((line) => line.trim() !== '')
       .map((line) => {
-        const [first, ...rest] = line.split(':')
-        return { name: first!.trim(), value: toBase64(rest.join(':').trim()) }
+        const [, first, rest] = /^([^:=]*)[:=]?(.*)/s.exec(line)!
+        return { name: first!.trim(), value: toBase64(rest!.trim()) }
       })
     await call('POST', `streams/${name}/events`, {
       query: { records: true },
+      headers: { 'Idempotency-Key': idempotencyKey },
       // `raw` can repeat a header's name.
       json: {
         key: key || undefined,
@@ -56,7 +62,7 @@ export function WriteDialog({ stream: { name, policy }, onClose }: { stream: Str
         />
       </Field>
       {policy.metadata && (
-        <Field label="Headers" hint="One per line, as name: value">
+        <Field label="Headers" hint="One per line, as name=value or name: value">
           <textarea
             rows={2}
             value={lines}
