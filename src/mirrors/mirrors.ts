@@ -138,6 +138,9 @@ export class Mirrors implements Mirroring {
         const user = (await mirrors()).find((one) => one.site === site)?.name
         const scope = (await rules.all()).find((rule) => rule.site === site)?.scope
         if (user === undefined && scope === undefined) {
+          // In this order, repeating the call after a failure finishes it.
+          const storeId = (await sites.list()).find(({ name }) => name === site)?.storeId
+          if (storeId !== undefined) await this.#endHoldsOf(storeId)
           const wasRemoved = await sites.remove(site)
           secondWriters.forget(site)
           return { wasRemoved }
@@ -203,6 +206,19 @@ export class Mirrors implements Mirroring {
     await this.copiers.close()
     await this.#parts.tasks.close()
     await this.sites.close()
+  }
+
+  /** A site that is gone for good cannot end them itself. One that still copies sets them again. */
+  async #endHoldsOf(storeId: string): Promise<void> {
+    const { scopes, streams, ledger } = this.#parts
+    for await (const open of scopes.everyScope()) {
+      await ledger.holdScope(open.scope, storeId, false)
+      for await (const page of streams.everyRecord(open))
+        // This also makes retention look again at a stream that has waited for the scope's mirror.
+        for (const { stream, record } of page)
+          if (record.wasMirrored || record.settings.retentionPolicy !== undefined)
+            await this.calls.holdForMirror({ scope: open.scope, stream, holder: storeId, cut: 'none' })
+    }
   }
 
   async #resumeStreams(): Promise<void> {

@@ -3,6 +3,8 @@ import { mapInParallel } from '../base/concurrency/queues.ts'
 import { scopeResource, streamResource } from '../protocol/access/resources.ts'
 import { parseRejection, rejection } from '../protocol/controller/rejection.ts'
 import { type CallContext, ControllerError } from '../protocol/controller/service.ts'
+import { REMEDIES } from '../protocol/admin/mirror-health.ts'
+import { mayBeOnlyCopy, remedyOf } from '../controller/stream/mirror.ts'
 import type {
   MirrorName,
   MirrorService,
@@ -270,13 +272,19 @@ export function selectionCalls(parts: SelectionParts): Calls {
       return { streams: rejoined }
     },
 
-    async deleteMirror(name) {
+    async deleteMirror({ force, ...name }) {
       const copying = rules.streamsOfAlias(checked(name))
-      // A protected copy must refuse before any rule or other copy is deleted.
+      // A copy must refuse before any rule or other copy is deleted.
       const named = await resolve(name)
-      for (const stream of await mirrorsAmong(named.open, [...named.all, ...copying]))
-        if ((await streams.peek(named.open, stream))?.settings.isProtected)
-          await streams.requireAllowed(named.open, stream, 'deleteMirror')
+      for (const stream of await mirrorsAmong(named.open, [...named.all, ...copying])) {
+        const { settings, mirror } = (await streams.peek(named.open, stream)) ?? {}
+        if (settings?.isProtected) await streams.requireAllowed(named.open, stream, 'deleteMirror')
+        if (force !== true && mirror !== undefined && mayBeOnlyCopy(mirror))
+          throw rejection(
+            'conflict',
+            `Nothing was deleted: the mirror ${scopedName(name.scope, stream)} has stopped, and may have the only copy of some events. ${REMEDIES[remedyOf(mirror)!]} To give them up, delete it by force`,
+          )
+      }
       let hadRule = await rules.remove(name)
       // A member of a set that waits for its source has a rule of its own.
       for (const { name: member, state } of (await calls.listMirrors(name)).mirrors)

@@ -176,11 +176,12 @@ export function mirrorCommand(terminal: Terminal): Command {
       }),
     )
   addVerb(command, 'delete', ['<name>'], 'stop copying, and delete the local copies')
+    .option('--force', 'also if a stopped mirror may have the only copy of events')
     .option('--yes', 'skip the confirmation prompt')
     .action(
       onMirror(async (mirror, options) => {
         await terminal.confirm(`Delete the mirror ${mirror.name} with all its events?`, options.yes === true)
-        const streams = await mirror.delete()
+        const streams = await mirror.delete({ force: options.force })
         const text = `Deleted the mirror ${mirror.name} with ${showCount(streams.length, 'stream')}`
         await terminal.result(options, { mirror: mirror.name, streams }, text)
       }),

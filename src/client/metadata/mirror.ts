@@ -32,7 +32,7 @@ export interface Site {
    */
   add(settings: SiteSettings, options?: Wait): Promise<SiteInfo>
   /**
-   * Resolves with false if there was no such site.
+   * Retention here then no longer waits for the site's mirrors. Resolves with false if there was no such site.
    *
    * @throws `conflict` while a mirror uses the site.
    */
@@ -80,8 +80,9 @@ export interface Mirror {
    * Stops copying, and permanently deletes the local copies. The source is unchanged. Resolves with their names.
    *
    * @throws `not-found` if there is no such mirror.
+   * @throws `conflict` without `force`, if a stopped mirror may have the only copy of events. Nothing is deleted then.
    */
-  delete(options?: Wait): Promise<readonly string[]>
+  delete(options?: Wait & { readonly force?: boolean | undefined }): Promise<readonly string[]>
 }
 
 /** Options of {@link Mirror.create}. */
@@ -154,8 +155,10 @@ export function mirrorHandle(controller: ControllerService, text: string): Mirro
         const { streams } = await controller.rejoinMirror({ ...target, from, force }, { signal })
         return streams.map(withWrittenMirror)
       }),
-    delete: ({ signal } = {}) =>
-      called(name, async () => (await controller.deleteMirror(target, { signal })).streams.map(writtenName)),
+    delete: ({ force, signal } = {}) =>
+      called(name, async () =>
+        (await controller.deleteMirror({ ...target, force }, { signal })).streams.map(writtenName),
+      ),
   }
 }
 

@@ -1,6 +1,7 @@
 /** The part of a stream's record that makes it a mirror. `mirrors/` does the copying. */
 import type { UserReference } from '../../protocol/access/user-reference.ts'
 import type { Continuation } from '../../protocol/admin/aliases.ts'
+import type { MirrorStatus } from '../../protocol/admin/mirror-health.ts'
 import type { Round, RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'
 import type { Marks } from '../../protocol/era.ts'
 
@@ -12,6 +13,21 @@ export function readOnlyReason({ site }: MirrorRecord, refused: string): string 
 /** Whether the stream that the mirror has copied no longer exists at its site. */
 export function isSourceGone({ stop }: MirrorRecord): boolean {
   return stop?.code === 'deleted' || stop?.code === 'expired' || stop?.code === 'recreated'
+}
+
+/** See `MirrorStatus`. An expiry was the source's policy, a restore copies a backup, and a planned successor has got all events. */
+export function mayBeOnlyCopy({ stop, isRestore, successor }: MirrorRecord): boolean {
+  if (stop === undefined || stop.code === 'expired' || isRestore) return false
+  return stop.code !== 'forked' || successor === undefined
+}
+
+/** See `MirrorStatus`. */
+export function remedyOf({ stop, isComplete }: MirrorRecord): MirrorStatus['remedy'] {
+  if (stop === undefined) return undefined
+  if (stop.code === 'forked') return 'rejoin'
+  // While the source takes writes, a forced promotion would fence it, or make a second writable one.
+  const hasNoRival = stop.code === 'promoting' || stop.code === 'deleted' || stop.code === 'expired'
+  return hasNoRival && isComplete ? 'promote' : 'copy'
 }
 
 export interface MirrorRecord {

@@ -15,7 +15,7 @@ import { incarnationOf } from '../../controller/expiry/mirror-ledger.ts'
 import { CALL_CONCURRENCY } from '../../controller/limits.ts'
 import { currentEpoch, currentSegments, firstNumber } from '../../controller/stream/history.ts'
 import { type StreamRecord, withSettings } from '../../controller/stream/lifecycle.ts'
-import { isSourceGone } from '../../controller/stream/mirror.ts'
+import { isSourceGone, mayBeOnlyCopy, remedyOf } from '../../controller/stream/mirror.ts'
 import type { ScopeTable } from '../../controller/stream/streams.ts'
 import { warningOf } from '../active-active.ts'
 import type { MirrorParts } from '../../controller/mirroring.ts'
@@ -164,6 +164,8 @@ export class Copier {
       site: mirror.site,
       state: mirror.stop ? 'stopped' : failure === undefined ? working : 'failing',
       reason: reason && withSegmentNumbers(reason),
+      ...(mirror.stop && { remedy: remedyOf(mirror) }),
+      ...(mayBeOnlyCopy(mirror) && { mayBeOnlyCopy: true }),
       ...(warnings.length > 0 && { warning: warnings.join('. ') }),
       term: term ?? 0,
       isComplete: mirror.isComplete,

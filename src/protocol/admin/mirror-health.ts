@@ -31,6 +31,15 @@ export interface MirrorStatus {
   /** Why the mirror is waiting, failing or stopped. */
   readonly reason?: string | undefined
   /**
+   * For a stopped mirror, the step that keeps its events.
+   * - `rejoin`: another site has taken over.
+   * - `promote`: a promotion is unfinished, or the source no longer exists. It needs `force`.
+   * - `copy`: the source goes on without some of them. Copy those that you need, and replace the mirror.
+   */
+  readonly remedy?: 'rejoin' | 'promote' | 'copy' | undefined
+  /** Set if the mirror may have the only copy of events. Deleting it then needs `force`. */
+  readonly mayBeOnlyCopy?: true | undefined
+  /**
    * Names the outputs of `process()` that are not copied. For a name that several sites write to, says that they differ in
    * retention, kind or partitions. Up to 5 seconds old.
    */
@@ -88,4 +97,12 @@ export function behindOriginMs(status: MirrorStatus | undefined): number {
   const { isComplete, lagMs = Infinity, lastContactAgoMs = Infinity, upstreamLagMs = 0 } = status ?? {}
   const ms = isComplete === true ? Math.max(lagMs, lastContactAgoMs) + upstreamLagMs : Infinity
   return Math.min(ms, Number.MAX_SAFE_INTEGER)
+}
+
+/** Each fits the console, the command line and the library. */
+export const REMEDIES: Readonly<Record<NonNullable<MirrorStatus['remedy']>, string>> = {
+  rejoin:
+    'Rejoin it to the site that has taken over, after you have added that site. This saves the events that only this site has.',
+  promote: 'Promote it by force to keep its events and write to it here.',
+  copy: 'Copy the events that you need to another stream. Then delete the mirror by force, and create it again.',
 }

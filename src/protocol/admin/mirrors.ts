@@ -115,7 +115,7 @@ export interface MirrorService extends ProgressSourceService, MirrorSourceServic
   /** Brings a deleted stream back from a site. After `copying`, repeat it once the mirror is complete. Rejects with `conflict` if the name is taken, or if a limit here or at the site would delete events. */
   restoreStream(request: { readonly scope: string; readonly stream: string; readonly from: string; readonly withoutQueues?: boolean | undefined }, call?: CallContext): Promise<StreamRestore>
   /** Deletes the local copies, and takes in no later streams. Returns them as `scope/stream`. */
-  deleteMirror(request: MirrorName, call?: CallContext): Promise<{ readonly streams: readonly string[] }>
+  deleteMirror(request: MirrorName & { readonly force?: boolean | undefined }, call?: CallContext): Promise<{ readonly streams: readonly string[] }>
 }
 
 export type MirrorRpcName = keyof MirrorService

@@ -2,7 +2,7 @@
 import { problemOfKeys } from '../../controller/transaction/key-budget.ts'
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import type { GroupActivity, Problem, FailingTask } from '../../protocol/admin/activity.ts'
-import { healthOf } from '../../protocol/admin/mirror-health.ts'
+import { healthOf, REMEDIES } from '../../protocol/admin/mirror-health.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { QUEUE_HISTORY } from '../../protocol/admin/queue-history.ts'
 import { expiryOf } from '../monitoring/sources.ts'
@@ -153,7 +153,7 @@ export function problemOfMirror(mirror: MirrorStatus): Problem | undefined {
   const reason = mirror.reason?.replace(/\.$/, '') ?? `${site} has not answered ${silence}`
   // biome-ignore format: one problem per line
   const problems = {
-    stopped: critical('mirror-stopped', `The mirror ${name} has stopped: ${reason}.`, 'Promote it by force to keep its events, or delete it and create it again.'),
+    stopped: critical('mirror-stopped', `The mirror ${name} has stopped: ${reason}.`, REMEDIES[mirror.remedy ?? 'copy']),
     failing: critical('mirror-failing', `The mirror ${name} is ${mirror.state === 'waiting' ? 'waiting' : 'failing'}: ${reason}.`, `Check the site ${site}, the link to it, and its credentials.`),
     lagging: warning('mirror-lagging', `The mirror ${name} is ${showSpan(lagMs)} behind ${site}.`, 'Check the bandwidth between the sites.'),
   }

@@ -25,6 +25,12 @@ export const MIRROR_STATUS: Schema = object(
     site: { ...TEXT, description: 'The site of its source' },
     state: { ...TEXT, enum: ['waiting', 'copying', 'following', 'failing', 'stopped'] },
     reason: { ...TEXT, description: 'Why it is waiting, failing or stopped' },
+    remedy: {
+      ...TEXT,
+      enum: ['rejoin', 'promote', 'copy'],
+      description: 'The step that keeps the events of a stopped mirror',
+    },
+    mayBeOnlyCopy: { ...BOOLEAN, description: 'If true, deleting it needs `force`' },
     warning: { ...TEXT, description: 'How the sites of an active-active stream differ' },
     term: COUNT,
     isComplete: { ...BOOLEAN, description: 'False until the first copy is done' },
@@ -36,6 +42,8 @@ export const MIRROR_STATUS: Schema = object(
   },
   [
     'reason',
+    'remedy',
+    'mayBeOnlyCopy',
     'warning',
     'term',
     'isComplete',
@@ -217,14 +225,17 @@ function addMirrorRoutes(
     async (request) => ({ streams: await mirrorOf(request).rejoin(request.body) }),
   )
 
-  route(
+  route<undefined, { force?: boolean }>(
     `DELETE ${path}`,
     {
       operationId: `delete${id}`,
       summary: `Stop copying ${what}, and delete the local copies`,
+      querystring: optional({
+        force: { ...BOOLEAN, description: 'Also if a stopped mirror may have the only copy of events' },
+      }),
       response: ok('Deleted', { streams: arrayOf(TEXT) }),
     },
-    async (request) => ({ streams: await mirrorOf(request).delete() }),
+    async (request) => ({ streams: await mirrorOf(request).delete(request.query) }),
   )
 }
 

@@ -138,7 +138,7 @@ export async function replaceMirror(run: Run, feed: Feed): Promise<void> {
   const { secondary } = run
   run.note(`  the mirror of ${feed.name} is deleted and created again`)
   await unprotect(run, secondary, feed)
-  await secondary.mirror(feed.name).delete()
+  await secondary.mirror(feed.name).delete({ force: true })
   run.ledger.close(({ site }) => site === secondary.name)
   run.count('a mirror is replaced')
   run.groups = run.groups.filter(({ home, feeds }) => home !== secondary || !feeds.includes(feed))

@@ -26,7 +26,7 @@ export async function mirrorDeadLetters(run: Run): Promise<string | undefined> {
   await run.eventually(async () => {
     await run.retry(() => mirror.create({ from: run.primary.name }))
     const { state } = (await mirror.status())[0]!
-    if (state === 'stopped') await mirror.delete()
+    if (state === 'stopped') await mirror.delete({ force: true })
     return state === 'following' ? undefined : `behind: the mirror of ${name} is ${state}`
   })
   return name

@@ -70,7 +70,7 @@ export async function mirrorResults(run: Run): Promise<string[]> {
       await world.sleep(2500)
       const [status] = await mirror.status()
       // One of the sites was restored.
-      if (status?.state === 'stopped') await mirror.delete()
+      if (status?.state === 'stopped') await mirror.delete({ force: true })
       return status?.state === 'following' && status.lagMs! < 2500
         ? undefined
         : `behind: ${JSON.stringify(status)}`

@@ -1,7 +1,7 @@
 /** The dialogs that change mirrors and sites. */
 import { useState } from 'react'
 import { call } from '../../api/http.ts'
-import type { MirrorStatus, Rejoining, SiteInfo } from '../../api/types.ts'
+import { type MirrorStatus, type Rejoining, REMEDIES, type SiteInfo } from '../../api/types.ts'
 import { ActionDialog, Choice, Facts, Field, format, Notice } from '../../ui/index.ts'
 import { bytesBehind, lastContact } from './status.tsx'
 
@@ -85,22 +85,40 @@ export function Promote({ mirror, onClose }: Props) {
   )
 }
 
-export function DeleteMirror({ mirror: { name, site }, onClose }: Props) {
+export function DeleteMirror({ mirror: { name, site, remedy, mayBeOnlyCopy }, onClose }: Props) {
+  const [force, setForce] = useState(false)
+  const loss = remedy && mayBeOnlyCopy && (
+    <Notice tone="bad" title="This may be the only copy of some events.">
+      {REMEDIES[remedy]}
+    </Notice>
+  )
   return (
     <ActionDialog
       title={`Delete ${name}`}
       action="Delete"
       danger
+      disabled={mayBeOnlyCopy && !force}
       confirm={name}
-      run={() => call('DELETE', `mirrors/${name.replace('/*', '')}`).then(() => `Deleted ${name}`)}
+      run={() =>
+        call('DELETE', `mirrors/${name.replace('/*', '')}`, { query: { force } }).then(
+          () => `Deleted ${name}`,
+        )
+      }
       onClose={onClose}
-      preview={<p>Deletes the copy at this site for good. The stream at {site} does not change.</p>}
-    />
+      preview={loss ?? <p>Deletes the copy at this site for good. The stream at {site} does not change.</p>}
+    >
+      {mayBeOnlyCopy && (
+        <label className="row">
+          <input type="checkbox" checked={force} onChange={({ target }) => setForce(target.checked)} />
+          Delete it by force, and give up its events
+        </label>
+      )}
+    </ActionDialog>
   )
 }
 
-function useText(label: string, hint?: string, { type = 'text', required = true } = {}) {
-  const [text, setText] = useState('')
+function useText(label: string, hint?: string, { type = 'text', required = true, initial = '' } = {}) {
+  const [text, setText] = useState(initial)
   const field = (
     <Field label={label} hint={hint}>
       <input
@@ -120,8 +138,8 @@ interface SourceProps {
   onClose(): void
 }
 
-function useSource(sites: readonly SiteInfo[]) {
-  const [from, setFrom] = useState(sites[0]!.name)
+function useSource(sites: readonly SiteInfo[], known?: string) {
+  const [from, setFrom] = useState((sites.find(({ name }) => name === known) ?? sites[0]!).name)
   const field = (
     <Field label="Source">
       <select value={from} onChange={({ target }) => setFrom(target.value)}>
@@ -156,9 +174,9 @@ export function CreateMirror({ sites, onClose }: SourceProps) {
   )
 }
 
-export function Rejoin({ sites, onClose }: SourceProps) {
-  const [name, nameField] = useText('Stream', 'As scope/stream')
-  const [from, fromField] = useSource(sites)
+export function Rejoin({ sites, mirror, onClose }: SourceProps & Partial<Props>) {
+  const [name, nameField] = useText('Stream', 'As scope/stream', { initial: mirror?.name })
+  const [from, fromField] = useSource(sites, mirror?.site)
   const run = async () => {
     const { streams } = await call<{ streams: Rejoining[] }>('POST', `mirrors/${name}/rejoin`, {
       json: { from },
@@ -223,7 +241,12 @@ export function RemoveSite({ name, onClose }: { name: string; onClose(): void })
       danger
       run={() => call('DELETE', `sites/${name}`).then(() => `Removed ${name}`)}
       onClose={onClose}
-      preview={<p>Forgets the site's address and credentials. This fails while a mirror uses the site.</p>}
+      preview={
+        <p>
+          Forgets the site's address and credentials. Retention here no longer waits for its mirrors, and may
+          delete events that they lack. This fails while a mirror uses the site.
+        </p>
+      }
     />
   )
 }

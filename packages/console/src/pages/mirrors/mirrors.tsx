@@ -19,7 +19,7 @@ import { bytesBehind, faultOf, lastContact, MirrorState } from './status.tsx'
 
 const COLUMNS: readonly Column<MirrorStatus>[] = [
   { label: 'Stream', cell: ({ name, state }) => (state === 'waiting' ? name : <StreamLink name={name} />) },
-  { label: 'Source', cell: ({ site }) => site },
+  { label: 'Source', wide: true, cell: ({ site }) => site },
   {
     label: 'State',
     cell: (mirror) => (
@@ -47,7 +47,7 @@ const SITE_COLUMNS: readonly Column<SiteInfo>[] = [
   },
 ]
 
-const DIALOGS = { Promote, Delete: DeleteMirror }
+const DIALOGS = { Promote, Rejoin, Delete: DeleteMirror }
 type Action = keyof typeof DIALOGS
 
 export function MirrorsPage() {
@@ -63,6 +63,11 @@ export function MirrorsPage() {
     numeric: true,
     cell: (mirror) => (
       <div className="row end">
+        {mirror.remedy === 'rejoin' && sources.length > 0 && (
+          <Button kind="primary" onClick={() => choose({ action: 'Rejoin', mirror })}>
+            Rejoin
+          </Button>
+        )}
         {mirror.state !== 'waiting' && (
           <Button onClick={() => choose({ action: 'Promote', mirror })}>Promote</Button>
         )}
@@ -120,6 +125,7 @@ export function MirrorsPage() {
       )}
       {Dialog && (
         <Dialog
+          sites={sources}
           mirror={mirrors.data?.items.find(({ name }) => name === chosen.mirror.name) ?? chosen.mirror}
           onClose={() => choose(undefined)}
         />
