@@ -8,13 +8,14 @@ const INTEGER = /^-?(0|[1-9]\d*)$/
 const MISSING = /^(|n\/?a|null|nan|\\N|\?)$/i
 /** As accountants and banks write a minus. */
 const NEGATIVE = /^\(([^+-]+)\)$|^([^+-]+)-$/
-const SIGN = String.raw`[A-Z]{0,2}\p{Sc}|kr\.?|zł|Kč|Ft|${Intl.supportedValuesOf('currency').join('|')}`
+/** The escapes are in the signs of the zloty and the koruna. */
+const SIGN = String.raw`[A-Z]{0,2}\p{Sc}|kr\.?|z\u0142|K\u010d|Ft|${Intl.supportedValuesOf('currency').join('|')}`
 const CURRENCY = new RegExp(String.raw`^([+\u2212-]?)(${SIGN})\s?|\s?(${SIGN})$`, 'u')
 const SPELLINGS = { '.': spellingOf('\\.', ','), ',': spellingOf(',', '.') }
 
 /** Groups have three digits. In India, all but the last have two. */
 function spellingOf(decimal: string, separator: string): RegExp {
-  const grouped = String.raw`[1-9]\d{0,2}(?:[${separator}'’\s]\d{3})+|[1-9]\d?(?:[${separator}]\d\d)+[${separator}]\d{3}`
+  const grouped = String.raw`[1-9]\d{0,2}(?:[${separator}'\u2019\s]\d{3})+|[1-9]\d?(?:[${separator}]\d\d)+[${separator}]\d{3}`
   return new RegExp(String.raw`^([+\u2212-]?)(${grouped}|\d*)(?:${decimal}(\d*))?(e[+-]?\d+)?$`, 'i')
 }
 

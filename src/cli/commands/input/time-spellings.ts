@@ -16,7 +16,8 @@ const NUMBER = /^(\d{1,19})(?:\.(\d+))?$/
 const COMPACT =
   /^((?:19[7-9]|20\d)\d(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01]))((?:[01]\d|2[0-3])(?:[0-5]\d){0,2})?$/
 const WEEKDAY = /^(mon|tue|wed|thu|fri|sat|sun)[a-z]*,?\s/i
-const EAST_ASIAN = /^(\d{4})[年년] ?(\d\d?)[月월] ?(\d\d?)[日일]/
+/** With the characters for year, month and day of Chinese, Japanese and Korean. */
+const EAST_ASIAN = /^(\d{4})[\u5e74\ub144] ?(\d\d?)[\u6708\uc6d4] ?(\d\d?)[\u65e5\uc77c]/
 const PART = String.raw`(\d{1,4}|[a-z]{3,9})`
 const CLOCK = String.raw`(?:,?\s+|T|:)(\d\d?)(:\d\d(?::\d\d(?:[.,]\d+)?)?)(?:\s?([ap])\.?m\.?)?(.*)`
 const DATE_AND_TIME = new RegExp(
