@@ -213,8 +213,8 @@ export class Mirrors implements Mirroring {
     const { scopes, streams, ledger } = this.#parts
     for await (const open of scopes.everyScope()) {
       await ledger.holdScope(open.scope, storeId, false)
+      // This also makes retention look again at a stream that has waited for the scope's mirror.
       for await (const page of streams.everyRecord(open))
-        // This also makes retention look again at a stream that has waited for the scope's mirror.
         for (const { stream, record } of page)
           if (record.wasMirrored || record.settings.retentionPolicy !== undefined)
             await this.calls.holdForMirror({ scope: open.scope, stream, holder: storeId, cut: 'none' })
